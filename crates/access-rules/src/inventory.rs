@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::homes::{OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic, WayBack};
 use catalog::ownership::RECORD_PREFIX;
-use catalog::{Action, Catalog, Feature, Link, LinkId, PersistentMap};
+use catalog::{Action, Catalog, Link, LinkId, PersistentMap};
 use kafka::api::acls::Acl;
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
@@ -33,7 +33,6 @@ pub fn is_kept(catalog: &Catalog, link: &Link) -> bool {
     let copies_new_things =
         AUTO_CREATE_ENABLE.is_enabled(&link.configs) || AclSettings::of(&link.configs).is_some();
     copies_new_things
-        && catalog.supports(Feature::Homes)
         && !link.is_taken()
         && !catalog.routes().has_moved_clients(link)
 }

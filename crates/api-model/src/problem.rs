@@ -253,8 +253,7 @@ impl Problem {
         }
         let detail = match kind.error_code() {
             Some(code) => format!("and {all} more errors of the kind {code}"),
-            // The API of released nodes matches this suffix.
-            None => format!("and {all} remarks more"),
+            None => format!("and {all} more remarks"),
         };
         Some(Self::new(kind, Subject::Unlisted { all, topics, groups }, detail))
     }

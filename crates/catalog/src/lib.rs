@@ -8,6 +8,7 @@
 //! - [`placement`]: plans which node runs each mirror partition.
 //! - [`voters`]: plans the Raft membership, one change at a time.
 //! - [`recovery`]: the record from which a new fleet rebuilds a link.
+//! - `migrate`: works out, once, what older releases did not store.
 //! - [`codec`]: the versioned binary encoding, and the only user of bincode.
 //!
 //! The catalog never awaits, reads a clock, generates a random number or iterates over a hash map. Times and
@@ -19,6 +20,7 @@
 pub mod apply;
 pub mod codec;
 pub mod command;
+mod migrate;
 pub mod model;
 pub mod placement;
 pub mod recovery;

@@ -177,7 +177,7 @@ impl<'a> Routes<'a> {
     }
 
     /// Returns true if the link has had a mirror of this name, which stopped and was then deleted or reversed.
-    fn has_left(self, link: &Link, topic: &str) -> bool {
+    pub(crate) fn has_left(self, link: &Link, topic: &str) -> bool {
         self.catalog.acls.get(&link.id).is_some_and(|record| record.stopped.contains_key(topic))
     }
 }

@@ -10,7 +10,7 @@ use catalog::abandoned::GroupInTopic;
 use catalog::homes::OWN_CHANGES_MAX;
 use catalog::own_readers::{OWN_READERS_MAX, OwnReader};
 use catalog::positions::GROUP_ID_BYTES_MAX;
-use catalog::{Action, Catalog, Feature, Link, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorTopic};
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::plan::Positions;
@@ -88,9 +88,6 @@ pub struct OwnReaderSearch<'a> {
 impl OwnReaderSearch<'_> {
     /// Returns the command that brings the link's list up to date, or closer to that. An unchanged list needs none.
     pub fn command(&self, catalog: &Catalog, link: &Link) -> Option<Action> {
-        if !catalog.supports(Feature::Homes) {
-            return None;
-        }
         let running = self.mirrors.iter().filter(|mirror| !mirror.is_fenced());
         let running = BTreeMap::from_iter(running.map(|mirror| (&mirror.name, *mirror)));
         let reader = |key: &GroupInTopic| {

@@ -23,7 +23,7 @@ pub enum CoordinatorRequest {
     /// The load of a node, and the standing that it last received. A busy node sends it after each sample, and a node
     /// with a limit before each heartbeat.
     Load(LoadReport, Standing),
-    /// The node sends its distances with each report of its reachability. Version 0.4.0 responds with `Malformed`.
+    /// The node sends its distances with each report of its reachability.
     Distances(DistancesMs),
     /// Probes the path to any member. It asks for the member's own report, and for those of these nodes.
     Paths(BTreeSet<NodeId>),

@@ -177,11 +177,8 @@ impl HeartbeatSender {
 }
 
 fn on_load_response(standing: &Mutex<Standing>, response: &CoordinatorResponse) {
-    match response {
-        CoordinatorResponse::Standing(decided) => *standing.lock() = *decided,
-        // An older coordinator knows no limits, and gives the node its full share.
-        CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => *standing.lock() = Standing::default(),
-        _ => {}
+    if let CoordinatorResponse::Standing(decided) = response {
+        *standing.lock() = *decided;
     }
 }
 

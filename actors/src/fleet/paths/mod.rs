@@ -103,7 +103,7 @@ impl PathMonitor {
         let response = self.peers.call(node, Service::Fleet, request.into(), PROBE_TIMEOUT).await;
         let reports = response.ok().map(|bytes| match codec::decode(&bytes) {
             Ok(CoordinatorResponse::Paths(reports)) => reports,
-            // The node is starting or runs 0.4.0. Its response still proves the path.
+            // The node is starting. Its response still proves the path.
             _ => Vec::new(),
         });
         self.members.lock().record(self.clock.now(), node, reports);

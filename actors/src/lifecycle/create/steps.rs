@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use catalog::{Feature, ProducerIdentity};
+use catalog::ProducerIdentity;
 use data_path::support::concurrency::{Patience, in_groups};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -147,7 +147,7 @@ async fn check_source(context: &LinkContext, mut set: Vec<SetUp>) -> Vec<SetUp> 
 /// The command names no attempt, so it must not be repeated once the mirror has been deleted or has another manager.
 async fn submit(context: &LinkContext, mut set_up: SetUp) -> SetUp {
     // The log starts go first, so that no mirror runs without them.
-    let starts = set_up.kept_starts().filter(|_| context.catalog.applied().catalog.supports(Feature::Homes));
+    let starts = set_up.kept_starts();
     let result = set_up.take_command(context.clusters.now_ms());
     for command in starts.into_iter().chain(result) {
         let submitted = Box::pin(context.catalog.submit_with_retry(command));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use catalog::risks::RiskKind;
 use catalog::whereabouts::{SIGHTINGS_MAX, Side, Sighting};
-use catalog::{Action, Catalog, Feature, Link, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::high_watermarks::{self, TopicEnds};
 use data_path::status::problem::Problem;
@@ -118,7 +118,7 @@ impl LinkTask for ClientWatch {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let may_run = catalog.supports(Feature::Homes) && context.manages(link) && !link.is_paused();
+        let may_run = context.manages(link) && !link.is_paused();
         if may_run && watched(catalog, link).next().is_some() {
             return if self.evidence.is_some() { Schedule::After(INTERVAL) } else { Schedule::Now };
         }

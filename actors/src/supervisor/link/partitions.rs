@@ -96,10 +96,6 @@ impl LinkSupervisorState {
         });
         match Actor::spawn_linked(None, PartitionMirror, arguments, myself.get_cell()).await {
             Ok((actor, _)) => {
-                if unclean && *partition == 0 && mirror.manager.assignment.is_none() {
-                    // An older release lets the former owner sync the offsets until the link has a manager.
-                    self.locks.doubt_commits(TAKEOVER_WAIT);
-                }
                 let staging_topic = mirror.cut.staging_topic.clone();
                 let running = RunningPartition {
                     actor,

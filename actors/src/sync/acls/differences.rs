@@ -8,7 +8,6 @@ use access_rules::after_move::{self, Comparison, Logins, Verdict};
 use access_rules::link::AclLists;
 use access_rules::meaning::AccessFacts;
 use access_rules::scope::{Scope, Scopes};
-use catalog::Feature;
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Error;
 use kafka::api::acls::{Acl, DescribedAcls};
@@ -62,9 +61,6 @@ fn is_recent(time: Option<Instant>, interval: Duration) -> bool {
 impl DifferenceWatch {
     /// Returns true if the catalog has the differences of this round. Otherwise it keeps the last known ones.
     pub async fn run(&mut self, context: &LinkContext, view: RoundView, found: &mut Vec<Problem>) -> bool {
-        if !context.catalog.applied().catalog.supports(Feature::Homes) {
-            return true;
-        }
         let result = match self.verdict(context, view).await {
             Ok(verdict) => {
                 found.extend(verdict.unjudged.iter().map(|text| Problem::of_link(ProblemKind::Remark, text)));
@@ -200,7 +196,7 @@ impl DifferenceWatch {
 pub(super) async fn record(context: &LinkContext, verdict: &Verdict) -> Result<(), String> {
     let applied = context.catalog.applied();
     let link = applied.catalog.links.get(&context.link).filter(|link| context.manages(link));
-    let Some(command) = link.and_then(|link| verdict.command(&applied.catalog, link)) else { return Ok(()) };
+    let Some(command) = link.and_then(|link| verdict.command(link)) else { return Ok(()) };
     let submitted = context.catalog.submit(command).await;
     submitted.map(drop).map_err(|error| format!("the catalog has not recorded it: {error}"))
 }

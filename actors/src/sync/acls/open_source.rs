@@ -7,7 +7,7 @@ use std::time::Duration;
 use access_rules::after_move::Verdict;
 use access_rules::mirrors::has_new_mirror;
 use access_rules::scope::Scope;
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use kafka::api::acls::{self, AclQuery, ResourceType};
 use kafka::authorizer::inquiry::Usage;
 use kafka::{Client, Error, ErrorCode};
@@ -38,7 +38,7 @@ impl OpenSourceWatch {
     }
 
     pub async fn run(&mut self, context: &LinkContext, catalog: &Catalog, link: &Arc<Link>) {
-        if !context.manages(link) || !catalog.supports(Feature::Homes) || context.clusters.has_outage() {
+        if !context.manages(link) || context.clusters.has_outage() {
             *self = Self::default();
             return;
         }

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, EarlyDeletion, Feature, Link, MirrorTopic};
+use catalog::{Action, Catalog, EarlyDeletion, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkMetadata;
 use data_path::clusters::log::topic_partition;
@@ -167,9 +167,6 @@ async fn record_missing_starts(
     partitions: &[Suspect],
     log_starts: &BTreeMap<TopicPartition, i64>,
 ) {
-    if !context.catalog.applied().catalog.supports(Feature::Homes) {
-        return;
-    }
     let mut actions = Vec::new();
     for of_topic in partitions.chunk_by(|one, other| one.mirror.topic == other.mirror.topic) {
         let topic = &of_topic[0].topic;

@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 
 use catalog::access::{DifferenceList, TOPICS_MAX, USERS_MAX};
-use catalog::{Action, Catalog, Feature, Link, MirrorStatus};
+use catalog::{Action, Link, MirrorStatus};
 
 use super::Verdict;
 
 impl Verdict {
-    /// Returns the command that records the verdict, unless the catalog has it already or a member could not apply it.
-    pub fn command(&self, catalog: &Catalog, link: &Link) -> Option<Action> {
-        if !catalog.supports(Feature::Homes) {
-            return None;
-        }
+    /// Returns the command that records the verdict, unless the catalog has it already.
+    pub fn command(&self, link: &Link) -> Option<Action> {
         let known = &link.access.differences;
         let mut differences = self.differences.clone();
         // A verdict leaves the fenced mirrors out, but their stops have yet to read what concerns them.

@@ -69,15 +69,14 @@ impl Case {
         self
     }
 
-    fn catalog(&self, level: u32) -> Catalog {
+    fn catalog(&self) -> Catalog {
         let mut catalog = Catalog::default();
-        catalog.nodes.insert(HERE, catalog::Node { level, ..catalog::Node::of_level_1("n".into(), 1) });
         catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
         catalog
     }
 
     fn verdict(&self) -> Verdict {
-        judge(&self.catalog(catalog::fleet::LEVEL), &self.link, &self.lists, &self.logins)
+        judge(&self.catalog(), &self.link, &self.lists, &self.logins)
     }
 
     fn refused(&self) -> Vec<String> {
@@ -90,7 +89,7 @@ impl Case {
 
     /// Returns true if the verdict needed a command.
     fn record(&mut self) -> bool {
-        let command = self.verdict().command(&self.catalog(catalog::fleet::LEVEL), &self.link);
+        let command = self.verdict().command(&self.link);
         let Some(Action::RecordAccess { differences, .. }) = command else { return false };
         self.link.record_access(differences, 1);
         true
@@ -260,7 +259,6 @@ fn the_record_is_bounded_and_accepted_users_hide_no_other() {
 #[test]
 fn a_difference_outlasts_the_fence_until_the_stop_has_ended() {
     let mut case = case(&[READ], &[DENY]);
-    assert_eq!(case.verdict().command(&case.catalog(21), &case.link), None);
     case.record();
     let mut set_status = |status| {
         let mirror = Arc::make_mut(case.link.mirrors.get_mut("orders").expect("a mirror"));
@@ -284,7 +282,7 @@ fn a_difference_outlasts_the_fence_until_the_stop_has_ended() {
 #[test]
 fn the_fingerprint_changes_with_each_input() {
     let fingerprint = |case: &Case| {
-        let catalog = case.catalog(catalog::fleet::LEVEL);
+        let catalog = case.catalog();
         let settings = AclSettings::configured(&case.link.configs);
         let plan = plan_link(&catalog, &case.link, &settings, &case.lists);
         let comparison = Comparison::of_link(&catalog, &case.link, &settings, (&case.lists, &plan));
@@ -323,7 +321,7 @@ fn way_back(source: &[&str], destination: &[&str], own: &[&str]) -> (Case, Catal
     let acls = own.iter().map(|text| (record::binding(&acl(text)), OwnAcl::OnlyHere)).collect();
     out.homes.own = Some(OwnResources { acls, ..OwnResources::default() });
     back.link.homes.way_back = Some(WayBack::Of(out.id.clone()));
-    let mut catalog = back.catalog(catalog::fleet::LEVEL);
+    let mut catalog = back.catalog();
     catalog.links.insert(out.id.clone(), Arc::new(out));
     (back, catalog)
 }

@@ -73,9 +73,6 @@ impl Catalog {
     /// Records a stopped mirror that is being deleted, so that the ACL sync keeps treating its topic as the
     /// destination's own. The ACLs that the link wrote stay recorded, because the topic may become a mirror again.
     pub(super) fn remember_stopped(&mut self, key: &MirrorKey, kind: StopKind) {
-        if !self.supports(Feature::StoppedMirrorAcls) {
-            return;
-        }
         let mut record = self.acl_record(&key.link);
         let keeps_written = self.supports(Feature::AclOwnershipKept);
         let forgotten = record

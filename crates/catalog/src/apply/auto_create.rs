@@ -75,13 +75,7 @@ impl Catalog {
     /// Returns true if the link tracks its deleted mirrors. It does so while it has auto-create filters, even
     /// if auto-creation is disabled.
     pub(super) fn tracks_deleted_mirrors(&self, id: &LinkId) -> bool {
-        self.links.get(id).is_some_and(|link| {
-            if self.supports(Feature::DeletedMirrorsWhileDisabled) {
-                link.configs.contains_key(Link::AUTO_CREATE_FILTERS_KEY)
-            } else {
-                self.supports(Feature::DeletedMirrors) && link.auto_creates_mirrors()
-            }
-        })
+        self.links.get(id).is_some_and(|link| link.configs.contains_key(Link::AUTO_CREATE_FILTERS_KEY))
     }
 
     /// Records that a mirror of the source topic is being deleted, so that it is not auto-created again.

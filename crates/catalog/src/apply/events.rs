@@ -1,16 +1,10 @@
 //! Records the effect of each command in the event history. The module compares the status before and after
 //! the command, so it cannot miss a status change.
-//!
-//! Builds without [`Feature::Events`] keep no history. Recording therefore starts with the first command that
-//! is applied after every member has recorded that level in the Raft log. Both the level and the history are
-//! part of the catalog, so every node starts at the same command, and an older build never finds unknown data
-//! in the catalog. From then on, a node that starts or joins with a lower level is rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ApplyResult;
-use crate::Feature;
 use crate::audit::{CHANGES_MAX, Change, push_bounded};
 use crate::command::{Action, CommandError, NewLink, Outcome};
 use crate::deleted_topics::DeletionStep;
@@ -85,16 +79,11 @@ pub(super) fn nested_request_error() -> CommandError {
 }
 
 impl Catalog {
-    /// Returns true if events are recorded. Without members, `level` returns this build's own level, which
-    /// the fleet has not agreed on.
-    fn keeps_events(&self) -> bool {
-        !self.nodes.is_empty() && self.supports(Feature::Events)
-    }
-
     /// Returns the events that `action` will cause, or `None` if it causes none. Call this before applying the
     /// action.
     pub(super) fn pending_event(&self, request: Option<Request>, action: &Action) -> Option<PendingEvent> {
-        if !self.keeps_events() {
+        // The history begins with the first member.
+        if self.nodes.is_empty() {
             return None;
         }
         let status = self.pending_status(action);

@@ -122,7 +122,7 @@ impl Catalog {
     pub(super) fn promotes_first(&self, request: &Failback) -> bool {
         let is_running =
             self.mirror(&request.stopped).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped);
-        is_running && request.mode == FailbackMode::Reverse && self.supports(Feature::ReversePromotes)
+        is_running && request.mode == FailbackMode::Reverse
     }
 
     fn promote_to_reverse(&mut self, request: Failback, at_ms: i64) -> Result<(), CommandError> {
@@ -259,17 +259,13 @@ impl Catalog {
 
     /// Removes the stopped mirror `of`, because its former source topic is now set up as its mirror.
     pub(super) fn finish_failback(&mut self, of: &MirrorKey) -> Result<(), CommandError> {
-        let Some(stopped) = self.mirror(of).filter(|mirror| mirror.status == MirrorStatus::Stopped) else {
+        if self.mirror(of).is_none_or(|mirror| mirror.status != MirrorStatus::Stopped) {
             return Ok(());
-        };
+        }
+        self.link_mut(&of.link)?.mirrors.remove(&of.topic);
         // The two topics match again, as after a promotion, so the failover must no longer block ACL
         // deletions.
-        let kind = match self.supports(Feature::FailbackClearsFailover) {
-            true => StopKind::Promote,
-            false => stopped.stopped()?.kind,
-        };
-        self.link_mut(&of.link)?.mirrors.remove(&of.topic);
-        self.remember_stopped(of, kind);
+        self.remember_stopped(of, StopKind::Promote);
         self.forget_closed_mirror(of);
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! Applies the commands that change fleet membership, node states, join tokens and certificate authorities.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ApplyResult, replace};
+use crate::Feature;
 use crate::command::{CommandError, NodeDescription, Outcome};
 use crate::fleet::{Authority, FleetId, JoinToken, Node, NodeState};
 use crate::model::{Catalog, NodeId};
@@ -57,8 +59,17 @@ impl Catalog {
         }
         let state =
             if previous_state == Some(NodeState::Draining) { NodeState::Draining } else { NodeState::Active };
-        self.nodes.insert(id, node(description, starts, state));
+        self.change_members(|nodes| drop(nodes.insert(id, node(description, starts, state))));
         self.reassign_after_restart(id);
+    }
+
+    /// Runs the migration if the change upgrades or removes the last member that lacks it.
+    fn change_members(&mut self, change: impl FnOnce(&mut BTreeMap<NodeId, Node>)) {
+        let was_migrated = self.supports(Feature::Migrated);
+        change(&mut self.nodes);
+        if !was_migrated && self.supports(Feature::Migrated) {
+            self.migrate(&Vec::from_iter(self.links.keys().cloned()));
+        }
     }
 
     pub(super) fn admit_node(
@@ -154,7 +165,7 @@ impl Catalog {
             let by = format!("it owns {owned} mirror partition(s); drain it first, or remove it with --lost");
             return Err(CommandError::InUse { what: "node".into(), name: name.to_string(), by });
         }
-        self.nodes.remove(&id);
+        self.change_members(|nodes| drop(nodes.remove(&id)));
         self.remove_writer(id, &name, lost);
         Arc::make_mut(&mut self.relays).set_address(id, None);
         self.cancel_hand_overs(|_, to| to == id);

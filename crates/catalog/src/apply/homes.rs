@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::abandoned::GroupInTopic;
 use crate::acls::{AclBinding, AclRecord, AclState};
-use crate::events::{EventKind, LinkChange, LinkName, TransitionCause};
 use crate::homes::{LinkHomes, OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, WayBack};
 use crate::own_readers::{OWN_READERS_MAX, OwnReader};
 use crate::positions::GROUP_ID_BYTES_MAX;
@@ -32,7 +31,7 @@ impl Catalog {
         if link.homes.own.as_ref() == Some(&own) {
             return Ok(Outcome::Unchanged);
         }
-        let has_whole_history = link.homes.own.is_none() && self.events_show_all_mirrors(&link);
+        let has_whole_history = self.unmigrated().is_some_and(|old| old.knows_all_mirrors(&link));
         let homes = &mut self.link_mut(id)?.homes;
         homes.knows_all_mirrors |= has_whole_history;
         homes.own = Some(own);
@@ -83,32 +82,6 @@ impl Catalog {
         change_entries(&mut own.acls, acls);
         self.link_mut(&link.id)?.homes.own = Some(own);
         Ok(Outcome::Done)
-    }
-
-    /// Returns true if the events reach back to the creation of the link, and its destination has lost no link and no
-    /// mirror since. This is all that a link of an earlier release can know.
-    fn events_show_all_mirrors(&self, link: &Link) -> bool {
-        let name = LinkName::of(link);
-        for event in self.events.newest.iter().rev() {
-            match &event.kind {
-                EventKind::Link { link: created, change: LinkChange::Created } if *created == name => {
-                    return link.ownership.generation == 0;
-                }
-                EventKind::Link { link: deleted, change: LinkChange::Deleted }
-                    if deleted.destination == link.destination =>
-                {
-                    return false;
-                }
-                EventKind::Mirror { link: owner, change, .. }
-                    if owner.destination == link.destination
-                        && (change.to.is_none() || change.cause == TransitionCause::DeleteRequested) =>
-                {
-                    return false;
-                }
-                _ => {}
-            }
-        }
-        false
     }
 
     /// Notes that `back` takes the topics of `original` home. A plan calls this on its copy of the catalog.

@@ -68,7 +68,6 @@ impl Catalog {
         failure: Failure,
         at_ms: i64,
     ) -> ApplyResult {
-        let stores_divergence = self.supports(Feature::Divergence);
         let mirror = self.mirror_mut(key)?;
         let is_fenced = mirror.is_fenced();
         let stale = CommandError::Stale(format!("mirror topic '{}' partition {index}", key.topic));
@@ -80,9 +79,7 @@ impl Catalog {
         if partition.failure.is_some() || is_fenced {
             return Ok(Outcome::Unchanged);
         }
-        if stores_divergence {
-            partition.divergence = Divergence::from_failure(&failure).or(partition.divergence);
-        }
+        partition.divergence = Divergence::from_failure(&failure).or(partition.divergence);
         partition.failure = Some(failure);
         if mirror.is_landing() {
             return Ok(Outcome::Done);
@@ -135,7 +132,6 @@ impl Catalog {
 
     pub(super) fn resume_mirror(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
         self.revive(key)?;
-        let stores_divergence = self.supports(Feature::Divergence);
         let mirror = self.mirror_mut(key)?;
         // Do not retry a rejected adoption. The source may have deleted the differing records since, and a
         // second check would then pass.
@@ -157,10 +153,8 @@ impl Catalog {
             // A failed partition restarts under a higher epoch, so that a late failure report from the
             // previous run is rejected.
             let failure = partition.failure.take();
-            // The partition may have failed before the fleet's level allowed storing the divergence.
-            if let Some(divergence) = failure.as_ref().and_then(Divergence::from_failure)
-                && stores_divergence
-            {
+            // The failure of a set-up stores no divergence.
+            if let Some(divergence) = failure.as_ref().and_then(Divergence::from_failure)            {
                 partition.divergence.get_or_insert(divergence);
             }
             if failure.is_some()

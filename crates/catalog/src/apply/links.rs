@@ -18,8 +18,7 @@ impl Catalog {
         destination.check_is_direct("a destination")?;
         let destination_cluster_id = destination.cluster_id.clone();
         let links = self.links.values().filter(|link| link.destination == new.destination).count();
-        // Members that run older builds do not enforce the limit.
-        if links >= destination.links_max() && self.supports(Feature::LinkLimit) {
+        if links >= destination.links_max() {
             return Err(CommandError::Illegal(format!(
                 "cluster '{}' is already the destination of {links} links, and the limit is {}: raise its \
                  {} (lockstep cluster update {} --config {}=N)",

@@ -50,7 +50,7 @@ impl Catalog {
     ) -> ApplyResult {
         // A stop in progress fences only the identities that existed when it began.
         let is_fenced = self.mirror(key).is_some_and(|mirror| mirror.is_fenced());
-        if is_fenced && self.supports(Feature::FillsEndAtFence) {
+        if is_fenced {
             return Err(stale_partition(key, index));
         }
         let partition = self.owned_partition(key, index, assignment_epoch)?;

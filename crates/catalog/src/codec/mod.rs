@@ -18,7 +18,7 @@
 //! 1. Record a snapshot from the released commit in `tests/it/recorded`, with every field in use.
 //! 2. Copy the model types that gain fields into `released`, with conversions in both directions. Add the
 //!    format to `released::decode`, let `released::encode` write it instead of its predecessor, and pin the other
-//!    new types in `released::shared`. Keep the writer of format 18, because recovery records have that format.
+//!    new types in `released::shared`.
 //! 3. Raise `released::VERSION`, which also raises [`CATALOG_VERSION`], and set `released::LEVEL`.
 //!
 //! # Adding a field
@@ -53,7 +53,7 @@ use crate::model::Catalog;
 /// The format version of every value except a whole catalog.
 pub const VERSION: u8 = 1;
 
-/// The newest format version of a whole catalog. Version 0.5.0 writes it, so its layout must not change.
+/// The newest format version of a whole catalog. No release writes it yet, so its layout may still change.
 pub const CATALOG_VERSION: u8 = released::VERSION + 1;
 
 /// The maximum decoded size. It bounds the allocation that a corrupt length can cause.
@@ -103,13 +103,9 @@ pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     released::encode(catalog).unwrap_or_else(|| encode_current_catalog(catalog))
 }
 
+/// Encodes the catalog in [`CATALOG_VERSION`], whatever its members can read.
 pub(crate) fn encode_current_catalog(catalog: &Catalog) -> Vec<u8> {
     encode_as(CATALOG_VERSION, catalog)
-}
-
-/// Encodes the fields that format 18 has, and leaves out all others.
-pub(crate) fn encode_catalog_18(catalog: &Catalog) -> Vec<u8> {
-    encode_as(18, &released::format_18::Catalog::from(catalog))
 }
 
 /// Decodes a catalog of any supported format version.

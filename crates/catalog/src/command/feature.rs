@@ -9,24 +9,6 @@ use crate::Catalog;
 /// feature is listed only if `apply` needs it to replay an old log, and no code outside this crate asks for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// The catalog tracks deleted mirrors, so that they are not auto-created again.
-    DeletedMirrors,
-    /// Every member enforces the limit on links per destination.
-    LinkLimit,
-    /// The catalog records stopped mirrors for ACL sync.
-    StoppedMirrorAcls,
-    /// The catalog keeps an event history and supports [`crate::Action::OperatorRequest`].
-    Events,
-    /// A fenced mirror cannot acquire new fill identities.
-    FillsEndAtFence,
-    /// Deleted mirrors stay tracked while auto-creation is disabled.
-    DeletedMirrorsWhileDisabled,
-    /// The catalog stores where a partition diverged from its source.
-    Divergence,
-    /// A completed failback clears the record of the failover.
-    FailbackClearsFailover,
-    /// Reversing a running mirror promotes it first. Older builds reverse only a stopped mirror.
-    ReversePromotes,
     /// The catalog keeps an audit trail and supports [`crate::Action::AuditedRequest`].
     AuditTrail,
     /// The catalog tracks fillers.
@@ -61,21 +43,16 @@ pub enum Feature {
     Waves,
     /// The catalog keeps what each cluster has of its own, and what has reached it through which links.
     Homes,
-    /// A failback can empty diverged partitions instead of restoring their topics.
-    HistorySkips,
+    /// The catalog stores what earlier levels guess about the links of older releases.
+    Migrated,
+    /// A recovery record keeps all that its link knows.
+    WholeRecords,
 }
 
 impl Feature {
     /// Returns the first [command level](crate::fleet::LEVEL) with this feature.
     pub const fn level(self) -> u32 {
         match self {
-            Self::DeletedMirrors | Self::LinkLimit => 4,
-            Self::StoppedMirrorAcls => 5,
-            Self::Events => 6,
-            Self::FillsEndAtFence => 10,
-            Self::DeletedMirrorsWhileDisabled | Self::Divergence => 13,
-            Self::FailbackClearsFailover => 15,
-            Self::ReversePromotes => 16,
             Self::AuditTrail | Self::Fillers | Self::Writers => 18,
             Self::AclOwnershipKept | Self::Schemas => 19,
             Self::SchemaScope
@@ -89,7 +66,8 @@ impl Feature {
             | Self::ReadOnlyMirrors
             | Self::RepartitionPurges
             | Self::Waves => 20,
-            Self::Homes | Self::HistorySkips => 22,
+            Self::Homes => 22,
+            Self::Migrated | Self::WholeRecords => 23,
         }
     }
 }
@@ -108,15 +86,6 @@ mod tests {
     #[test]
     fn released_features_keep_their_levels() {
         for (feature, level) in [
-            (Feature::DeletedMirrors, 4),
-            (Feature::LinkLimit, 4),
-            (Feature::StoppedMirrorAcls, 5),
-            (Feature::Events, 6),
-            (Feature::FillsEndAtFence, 10),
-            (Feature::DeletedMirrorsWhileDisabled, 13),
-            (Feature::Divergence, 13),
-            (Feature::FailbackClearsFailover, 15),
-            (Feature::ReversePromotes, 16),
             (Feature::AuditTrail, 18),
             (Feature::Fillers, 18),
             (Feature::Writers, 18),
@@ -133,6 +102,7 @@ mod tests {
             (Feature::ReadOnlyMirrors, 20),
             (Feature::RepartitionPurges, 20),
             (Feature::Waves, 20),
+            (Feature::Homes, 22),
         ] {
             assert_eq!(feature.level(), level, "{feature:?}");
         }

@@ -1,11 +1,9 @@
 //! The command level that each action needs.
 
 use super::{Action, CommandError};
-use crate::link_operation::{OperationStep, ReverseMirror};
 use crate::recovery::LinkRecord;
-use crate::risks::RiskKind;
 use crate::upgrade::OLDEST_PEER_LEVEL;
-use crate::{Catalog, Feature, Link};
+use crate::{Catalog, Feature};
 
 impl Action {
     /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action, but at least [`OLDEST_PEER_LEVEL`].
@@ -16,34 +14,9 @@ impl Action {
     pub fn level(&self) -> u32 {
         match self.inner() {
             Self::Batch { actions } => actions.iter().map(Self::level).fold(OLDEST_PEER_LEVEL, u32::max),
-            Self::RecordKeptStarts { .. } | Self::RecordSightings { .. } => Feature::Homes.level(),
-            Self::RecordOwnResources { .. } | Self::RecordOwnReaders { .. } => Feature::Homes.level(),
-            Self::RecoverLink { record, .. } if LinkRecord::has_current_format(record) => {
-                Feature::Homes.level()
-            }
-            Self::SetOwnKeys { .. } | Self::RecordAbandonedOffsets { .. } => Feature::Homes.level(),
-            Self::RecordShareGroups { .. } | Self::RecordAccess { .. } => Feature::Homes.level(),
-            Self::RecordRisks { changes, .. }
-                if changes.iter().any(|change| change.kind >= RiskKind::FIRST_OF_LEVEL_22) =>
-            {
-                Feature::Homes.level()
-            }
-            Self::AdvancePadding { .. } => Feature::HistorySkips.level(),
-            Self::RequestOperation { request, .. } if request.skips_history() => {
-                Feature::HistorySkips.level()
-            }
-            Self::AdvanceOperation { step: OperationStep::Failback(mirrors), .. }
-                if mirrors.iter().any(|(_, mirror)| matches!(mirror, ReverseMirror::Empty(..))) =>
-            {
-                Feature::HistorySkips.level()
-            }
-            _ if self.sets_key(Link::ACCEPTED_DIFFERENCES_KEY) => Feature::Homes.level(),
+            Self::RecoverLink { record, .. } if !LinkRecord::is_of_release(record) => Feature::WholeRecords.level(),
             _ => OLDEST_PEER_LEVEL,
         }
-    }
-
-    fn sets_key(&self, key: &str) -> bool {
-        self.configs().iter().any(|configs| configs.contains_key(key))
     }
 }
 
@@ -87,24 +60,4 @@ mod tests {
         assert_eq!(catalog.check_members_have(OLDEST_PEER_LEVEL + 1), Ok(()));
     }
 
-    #[test]
-    fn differences_in_access_and_their_key_wait_for_every_member() {
-        let link = || crate::LinkId("l".into());
-        let alter = |key: &str| Action::AlterLinkConfigs {
-            link: link(),
-            expected: [].into(),
-            configs: [(key.to_owned(), "User:a".to_owned())].into(),
-        };
-        let risk = |kind| Action::RecordRisks {
-            link: link(),
-            changes: vec![crate::risks::RiskChange::of_link(kind, None)],
-        };
-        let record = Action::RecordAccess { link: link(), differences: Default::default() };
-        for action in [alter(Link::ACCEPTED_DIFFERENCES_KEY), risk(RiskKind::AccessLost), record] {
-            assert_eq!(action.level(), 22, "{action:?}");
-        }
-        for action in [alter("acl.sync.accepted.readers"), risk(RiskKind::GroupsHidden)] {
-            assert_eq!(action.level(), OLDEST_PEER_LEVEL, "{action:?}");
-        }
-    }
 }

@@ -12,10 +12,10 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// The command level of this build. `apply` must have the same result on every member, so a command is proposed only
 /// when all members have recorded the level that it needs ([`crate::Action::level`]).
 ///
-/// The two builds of version 0.1.0 have the levels 17 and 18. Version 0.2.0 has level 19, 0.3.0 has level 20, and 0.4.0
-/// has level 21. Level 22 is not released yet. [`crate::upgrade`] has the oldest level that may run beside this
-/// build, and [`crate::Feature`] has the earlier levels that the replay of an old log depends on.
-pub const LEVEL: u32 = 22;
+/// The first release has level 17, and each release has raised it by one. Level 23 is not released yet.
+/// [`crate::upgrade`] has the oldest level that may run beside this build, and [`crate::Feature`] has the earlier levels
+/// that the replay of an old log depends on.
+pub const LEVEL: u32 = 23;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -1,17 +1,15 @@
 //! The configs that a reverse link takes from its original (ADR 15).
 //!
-//! `apply` uses these rules, so a change to them needs a new [`Feature`].
+//! `apply` uses these rules, so a change to them needs a new [`Feature`](crate::Feature).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::is_enabled;
-use crate::audit::Change;
-use crate::events::{EventKind, LinkChange, LinkName};
 use crate::schema_scope::RELEASE_KEY;
 use crate::schemas::{CONTEXT_KEY, SOURCE_CONTEXT_KEY, SYNC_ENABLE_KEY};
-use crate::{Catalog, Feature, Link, LinkId};
+use crate::{Catalog, Link, LinkId};
 
 type Configs = BTreeMap<String, String>;
 
@@ -170,39 +168,14 @@ fn remove_value(configs: &mut Configs, key: &str, value: &str) {
     }
 }
 
-/// What the audit trail shows of a link without a stored [`Following`].
-enum Trail {
-    /// An operator has created the link.
-    Requested,
-    /// An operation has created it, and operators have changed these keys since.
-    Changed(BTreeSet<String>),
-    Incomplete,
-}
-
 impl Catalog {
     /// Returns the original that a reverse link follows, and their relation.
-    ///
-    /// Earlier versions stored no relation, and a recovery record has none. Such a link is known by its default name.
-    /// If the audit trail does not reach back far enough, every key that differs counts as an operator's.
+    /// A link that is created again under the name of a deleted original takes its place.
     pub fn original_of(&self, link: &Link) -> Option<(&Link, Following)> {
-        if let Some(stored) = &link.following
-            && let Some(original) = self.links.get(&stored.original)
-        {
-            return Some((original, stored.clone()));
-        }
-        if !self.supports(Feature::Homes) {
-            return None;
-        }
-        let original = self.routes().opposite(link).find(|other| link.is_named_after(other))?;
-        let own_keys = match (&link.following, self.trail(link, original)) {
-            (Some(of_deleted), _) => of_deleted.own_keys.clone(),
-            (None, Trail::Changed(keys)) => keys,
-            (None, Trail::Incomplete) if !link.is_bare() => {
-                differences(&link.configs, &original.reverse_configs())
-            }
-            (None, Trail::Incomplete | Trail::Requested) => return None,
-        };
-        Some((original, Following { original: original.id.clone(), own_keys }))
+        let Some(stored) = &link.following else { return self.unmigrated()?.original_of(link) };
+        let original = self.links.get(&stored.original).map(|original| &**original);
+        let original = original.or_else(|| self.routes().opposite(link).find(|other| link.is_named_after(other)))?;
+        Some((original, Following { original: original.id.clone(), own_keys: stored.own_keys.clone() }))
     }
 
     /// Returns the reverse links that follow this link, and that this fleet may still change.
@@ -210,36 +183,5 @@ impl Catalog {
         let owned = self.routes().opposite(original).filter(|link| !link.is_taken());
         let relations = owned.filter_map(|link| Some((link, self.original_of(link)?.1)));
         relations.filter(|(_, following)| following.original == original.id).collect()
-    }
-
-    fn trail(&self, link: &Link, original: &Link) -> Trail {
-        if link.ownership.generation > 0 || original.ownership.generation > 0 {
-            return Trail::Incomplete;
-        }
-        let (name, of_original) = (LinkName::of(link), LinkName::of(original));
-        let mut changed = BTreeSet::new();
-        let (mut reaches_back, mut is_complete) = (false, true);
-        for event in self.audit.changes.iter().rev() {
-            match &event.kind {
-                EventKind::Link { link, change: LinkChange::Created } if *link == name => {
-                    return Trail::Requested;
-                }
-                // The older events concern an earlier link of this name.
-                EventKind::Link { link, change: LinkChange::Deleted } if *link == name => {
-                    reaches_back = true;
-                    break;
-                }
-                EventKind::Link { link, change: LinkChange::Created } if *link == of_original => {
-                    reaches_back = true;
-                }
-                EventKind::Change(Change::LinkConfigsChanged { link, configs }) if *link == name => {
-                    is_complete &= configs.more == 0;
-                    let names = keys().filter(|key| configs.names.iter().any(|name| **name == **key));
-                    changed.extend(names.map(str::to_owned));
-                }
-                _ => {}
-            }
-        }
-        if reaches_back && is_complete { Trail::Changed(changed) } else { Trail::Incomplete }
     }
 }

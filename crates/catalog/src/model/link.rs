@@ -43,7 +43,7 @@ pub struct Link {
     pub carried_groups: crate::PersistentSet<Arc<str>>,
     pub access: crate::access::RecordedAccess,
     pub homes: crate::homes::LinkHomes,
-    /// The stored relation of a reverse link to its original. [`crate::Catalog::original_of`] also knows older ones.
+    /// The stored relation of a reverse link to its original.
     pub following: Option<crate::following::Following>,
     pub abandoned_offsets: crate::abandoned::AbandonedOffsets,
     pub share_groups: crate::share_groups::ShareGroupRecords,

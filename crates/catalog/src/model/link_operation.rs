@@ -127,7 +127,7 @@ pub enum TopicFailback {
     /// The topic was deleted, so the source does not follow it. The text says where. It needs [`crate::Feature::DeletedTopics`].
     LeaveOut(Arc<str>),
     /// The topic is reversed, except that these partitions lose their records. `ends` and `lost` limit that as they
-    /// limit a restore. It needs [`crate::Feature::HistorySkips`].
+    /// limit a restore.
     Empty {
         ends: Vec<i64>,
         lost: i64,

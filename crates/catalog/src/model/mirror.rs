@@ -107,7 +107,7 @@ pub struct MirrorTopic {
     /// `None` until the stop has recorded the offsets, which it may fail to do.
     pub offsets_at_stop: Option<Arc<crate::stop_offsets::StopOffsets>>,
     /// The [`AclRecord::as_of_ms`](crate::acls::AclRecord::as_of_ms) of the record that a failover has used. It is zero
-    /// if no round had confirmed the record. A fleet below command level 22 leaves it `None`.
+    /// if no round had confirmed the record.
     pub acls_as_of_ms: Option<i64>,
     /// The log start that each partition of an [existing topic](Self::existing_topic) had when it became a mirror.
     pub kept_starts: Shared<BTreeMap<u32, i64>>,

@@ -125,13 +125,6 @@ pub enum RiskKind {
     ShareGroupRepeats,
 }
 
-impl RiskKind {
-    /// Version 0.3.0 cannot decode this kind and the later ones, so a recovery record leaves them out.
-    pub const FIRST_OF_LEVEL_21: Self = Self::GroupOffsetNotReverted;
-    /// Version 0.4.0 cannot decode this kind and the later ones.
-    pub const FIRST_OF_LEVEL_22: Self = Self::AccessLost;
-}
-
 /// The first [`NAMES_MAX`] names of a set, and its size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Names {

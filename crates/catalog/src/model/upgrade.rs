@@ -8,9 +8,9 @@ use crate::fleet::Node;
 use crate::model::Catalog;
 
 /// The oldest [command level](crate::fleet::LEVEL) that may run beside this build.
-pub const OLDEST_PEER_LEVEL: u32 = 21;
+pub const OLDEST_PEER_LEVEL: u32 = 22;
 /// The release with [`OLDEST_PEER_LEVEL`].
-const OLDEST_PEER_VERSION: &str = "0.4.0";
+const OLDEST_PEER_VERSION: &str = "0.5.0";
 
 impl Node {
     /// Returns true if this build cannot work beside the build with which the node last started.

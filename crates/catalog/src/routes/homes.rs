@@ -49,14 +49,13 @@ impl<'a> Routes<'a> {
     pub(crate) fn can_be_way_back(self, original: &Link, back: &Link) -> bool {
         let leaves_home = original.homes.way_back.is_none();
         let is_free = !matches!(back.homes.way_back, Some(WayBack::Of(_)));
-        // A link that mirrors or has moved topics of its own has a job besides the way back. Among two links of an earlier
-        // release, only the default name tells which is which.
+        // A link that mirrors or has moved topics of its own has a job besides the way back.
         let is_unused =
             back.mirrors.is_empty() && back.operations.number == 0 && !self.has_stopped_mirror(back);
-        let has_default_name = *back.name == format!("{}-back", original.name);
+        let is_guessed = self.catalog.unmigrated().is_some_and(|old| old.has_default_name(original, back));
         // The list of a deleted or lost original describes an earlier trip, which has ended.
         let has_old_list = back.homes.way_back.is_some() && back.mirrors.is_empty();
-        leaves_home && is_free && (is_unused || has_default_name || has_old_list)
+        leaves_home && is_free && (is_unused || is_guessed || has_old_list)
     }
 
     /// Returns what the source of a way back had before the clients came, if that was recorded.

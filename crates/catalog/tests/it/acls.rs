@@ -236,10 +236,3 @@ fn names_of_stopped_mirrors_are_bounded_and_the_others_counted() {
     assert_eq!((record.stopped.len(), record.stopped_unnamed), (STOPPED_MAX, 1));
 }
 
-#[test]
-fn nothing_is_recorded_while_a_member_runs_an_older_build() {
-    let mut catalog = with_a_link_at_level(4);
-    stop(&mut catalog, "orders", StopKind::Promote);
-    delete(&mut catalog, "orders");
-    assert!(catalog.acls.is_empty());
-}

@@ -120,17 +120,6 @@ fn deleted_mirror_is_not_recreated_until_the_link_has_no_filters() {
     apply_ok(&mut catalog, auto_create("orders"));
 }
 
-/// This build must apply the commands in the same way as the member with the older build.
-#[test]
-fn disabling_auto_create_clears_deletions_while_a_member_runs_an_older_build() {
-    let mut catalog = catalog_of(12);
-    apply_ok(&mut catalog, auto_create("orders"));
-    apply_ok(&mut catalog, delete("orders"));
-    assert!(catalog.was_mirror_deleted(&link(), "orders"));
-    alter(&mut catalog, configs(false, &[]));
-    assert!(catalog.deleted_mirrors.is_empty());
-}
-
 #[test]
 fn deletions_are_not_recorded_for_deleted_links_or_links_without_filters() {
     let mut catalog = catalog();
@@ -142,14 +131,6 @@ fn deletions_are_not_recorded_for_deleted_links_or_links_without_filters() {
     apply_ok(&mut catalog, auto_create("orders"));
     apply_ok(&mut catalog, delete("orders"));
     apply_ok(&mut catalog, Action::DeleteLink { link: link() });
-    assert!(catalog.deleted_mirrors.is_empty());
-}
-
-#[test]
-fn deletions_are_not_recorded_while_a_member_runs_an_older_build() {
-    let mut catalog = catalog_of(3);
-    apply_ok(&mut catalog, Action::CreateMirror(mirror("orders", "orders")));
-    apply_ok(&mut catalog, delete("orders"));
     assert!(catalog.deleted_mirrors.is_empty());
 }
 

@@ -320,30 +320,6 @@ fn link_outage_is_recorded_once_with_its_end() {
     assert_eq!(again, LinkState::Active, "that was another link of the name");
 }
 
-/// In a rolling upgrade, an older build applies the same commands without recording events, so no node may record any.
-#[test]
-fn no_events_are_recorded_until_every_member_supports_them() {
-    let mut catalog = founded(5, &["east", "west"]);
-    let upgraded = description("m", fleet::LEVEL);
-    apply_ok(&mut catalog, Action::AdmitNode { node: OTHER, description: upgraded.clone(), token: None });
-    apply_ok(&mut catalog, Action::RecordStart { node: OTHER, description: upgraded });
-    apply_ok(&mut catalog, Action::CreateLink(new_link()));
-    apply_ok(&mut catalog, Action::CreateMirror(new_mirror("orders", 2)));
-    let asked = Action::OperatorRequest {
-        via_node: OTHER,
-        action: Box::new(Action::DeleteMirror { mirror: key("orders") }),
-    };
-    assert_eq!(catalog.events, Default::default());
-
-    // This start is the last command that is applied while a member has the older level.
-    apply_ok(&mut catalog, Action::RecordStart { node: NODE, description: description("n", fleet::LEVEL) });
-    assert_eq!(catalog.events, Default::default());
-    apply_ok(&mut catalog, asked);
-    assert_eq!((catalog.events.count, requester(&newest(&catalog).initiator)), (1, "a person at m".into()));
-    let older = Action::RecordStart { node: NODE, description: description("n", 5) };
-    assert!(matches!(apply(&mut catalog, older), Err(CommandError::Illegal(_))), "there is no way back");
-}
-
 /// Any build may apply the first commands of a log, because no level is agreed until there is a member.
 #[test]
 fn nothing_is_kept_before_there_is_a_member() {

@@ -286,7 +286,7 @@ fn no_promotion_starts_for_an_impossible_or_unsupported_reversal() {
         Action::AlterLinkConfigs { link: key("west-east").link, expected: Default::default(), configs },
     );
     for (mut catalog, why) in
-        [(chain, "already exists"), (paused, "is paused"), (with_mirror(15), "promote it first")]
+        [(chain, "already exists"), (paused, "is paused")]
     {
         runs(&mut catalog, "east-west", 5);
         assert!(apply_rejected(&mut catalog, reverse_running_mirror()).contains(why));

@@ -71,10 +71,3 @@ fn bidirectional_link_is_created_atomically() {
     assert!(catalog.link_on("west", "b").is_none());
 }
 
-#[test]
-fn link_limit_is_not_enforced_while_members_run_an_older_build() {
-    let mut catalog = catalog(3);
-    for number in 1..=12 {
-        assert_eq!(link(&mut catalog, number, "west"), Ok(Outcome::Done));
-    }
-}

@@ -49,7 +49,7 @@ pub const NODE_STATES: Family = Family {
             name: "STARTING",
             meaning: "The node responds, but runs no mirrors yet.",
             consequence: "It needs a majority of the fleet before it starts them, and no member may run a version \
-                before 0.4.0.",
+                before 0.5.0.",
             fix: "If this lasts, start the missing nodes, upgrade the remaining nodes, and read this node's log.",
         },
         Code {

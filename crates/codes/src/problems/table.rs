@@ -302,8 +302,8 @@ table! {
         "Remove the cause that the message names, for the topics with the prefix __lockstep-recovery-. To do \
          without the record, run 'lockstep link update LINK --config recovery.record.enable=false'.";
     NotChecked(Warning, Incomplete) in NotChecked:
-        "Something that the protection depends on could not be checked. A cluster is unavailable, a task has \
-         not run yet, or a node runs a version before 0.4.0.",
+        "Something that the protection depends on could not be checked. A cluster is unavailable, or a task has \
+         not run yet.",
         "The link may have risks that are not listed.",
         "Run 'lockstep doctor --link LINK' if this lasts.";
     LossNotChecked(Warning, HidesLoss) in NotChecked:

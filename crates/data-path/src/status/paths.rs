@@ -27,7 +27,7 @@ pub struct PathReport {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathMap {
-    /// The recent reports, including this node's. A node that is starting, or that runs 0.4.0, has none.
+    /// The recent reports, including this node's. A node that is starting has none.
     pub reports: BTreeMap<NodeId, PathReport>,
     /// This node, and those to which it has had a chain of paths for seconds.
     pub running: BTreeSet<NodeId>,

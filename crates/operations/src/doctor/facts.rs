@@ -118,10 +118,10 @@ impl ClusterFacts {
         problems.any(|problem| problem.cause == Cause::WrongCluster && problem.broker.is_none())
     }
 
-    /// Returns each node's round trip in milliseconds. That of an older node includes the broker's delay, and is left out.
+    /// Returns each node's round trip in milliseconds.
     pub fn round_trips(&self) -> impl Iterator<Item = (&String, u64)> + Clone {
         self.reach.iter().filter_map(|(node, reach)| {
-            Some((node, reach.as_ref().ok().filter(|reach| reach.fetch_errors.is_some())?.round_trip_ms?))
+            Some((node, reach.as_ref().ok()?.round_trip_ms?))
         })
     }
 

@@ -78,10 +78,9 @@ pub struct Reach {
     #[serde(default)]
     pub addresses: Vec<String>,
     pub problems: Vec<Problem>,
-    /// The network's round trip to the nearest broker. Version 0.4.0 includes the broker's own delay.
+    /// The network's round trip to the nearest broker.
     pub round_trip_ms: Option<u64>,
-    /// The error of each broker that accepted the login and served no Fetch. Version 0.4.0 tries none.
-    #[serde(default)]
+    /// The error of each broker that accepted the login and served no Fetch. `None` if the bootstrap failed.
     pub fetch_errors: Option<BTreeMap<i32, String>>,
 }
 

@@ -52,7 +52,7 @@ impl World {
         }
         let catalog = &self.fleet.catalog;
         let verdict = after_move::judge(catalog, link, &self.acl_lists(link), &Logins::default());
-        let Some(action) = verdict.command(catalog, link) else { return Ok(()) };
+        let Some(action) = verdict.command(link) else { return Ok(()) };
         let outcome = self.fleet.catalog.apply(Command { at_ms: self.now_ms, action });
         outcome.map(drop).map_err(|error| Fault::Refused(error.to_string()))
     }

@@ -90,7 +90,7 @@ async fn with_sync(
     let clusters = &set.context.clusters;
     let is_promotion =
         set.mirrors.iter().flat_map(|mirror| &mirror.stop).all(|stop| stop.kind == StopKind::Promote);
-    // A last look adds what the source has changed since the fence, or since the last round if 0.2.0 set the fence.
+    // A last look adds what the source has changed since the fence.
     let mut last_look = None;
     if is_promotion && !link.is_paused() {
         let limit = OPTIONAL_READ_LIMIT * LinkSize::of(link).factor();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::abandoned::CHANGES_MAX;
-use catalog::{Action, Feature, Link, MirrorTopic};
+use catalog::{Action, Link, MirrorTopic};
 use kafka::api::groups::GroupOffset;
 use offset_rules::expiry;
 use offset_rules::plan::Positions;
@@ -27,7 +27,6 @@ pub(super) async fn expired(
     let now_ms = context.clusters.now_ms();
     if (abandoned.is_empty() && link.abandoned_offsets.is_empty())
         || searched_at_ms.is_some_and(|at_ms| (now_ms - at_ms).abs() < EXPIRY_INTERVAL_MS)
-        || !context.applied.catalog.supports(Feature::Homes)
     {
         return Positions::new();
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::share_groups::ShareGroupRecord;
-use catalog::{Action, Feature, Link};
+use catalog::{Action, Link};
 use offset_rules::share_records::ShareRecords;
 
 use crate::sync::group_offsets::OffsetSyncContext;
@@ -40,7 +40,7 @@ pub fn update<T>(
 /// The records that are not saved now stay in memory, and are part of the next save.
 pub async fn save(context: &OffsetSyncContext) {
     let records = with_records(context, ShareRecords::unsaved);
-    if records.is_empty() || !context.applied.catalog.supports(Feature::Homes) {
+    if records.is_empty() {
         return;
     }
     let saving = context.catalog.submit(Action::RecordShareGroups { link: context.link.clone(), records });

@@ -1,6 +1,6 @@
 //! Catalog format 18, which is the derived encoding of the model as version 0.3.0 had it.
 //!
-//! Format 19 only appends fields to a link and to a mirror. The types that contain those are therefore generic.
+//! The formats 19 and 20 only append fields to a link and to a mirror. The types that contain those are therefore generic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -6,32 +6,32 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::format_18;
+use super::format_18::{self, Layout};
 use crate::stop_offsets::StopOffsets;
 use crate::{PersistentSet, model};
 
-pub(in crate::codec) type Catalog = format_18::CatalogOf<Link>;
+pub(in crate::codec) type Catalog = format_18::CatalogOf<Link<MirrorTopic>>;
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::codec) struct Link {
-    start: format_18::Link<MirrorTopic>,
+pub(in crate::codec) struct Link<M> {
+    start: format_18::Link<M>,
     carried_groups: PersistentSet<Arc<str>>,
 }
 
-impl From<&model::Link> for Link {
+impl<M: Layout<model::MirrorTopic>> From<&model::Link> for Link<M> {
     fn from(new: &model::Link) -> Self {
         Self { start: new.into(), carried_groups: new.carried_groups.clone() }
     }
 }
 
-impl From<Link> for model::Link {
-    fn from(old: Link) -> Self {
+impl<M: Layout<model::MirrorTopic>> From<Link<M>> for model::Link {
+    fn from(old: Link<M>) -> Self {
         Self { carried_groups: old.carried_groups, ..old.start.into() }
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct MirrorTopic {
+pub(in crate::codec) struct MirrorTopic {
     start: format_18::MirrorTopic,
     offsets_at_stop: Option<Arc<StopOffsets>>,
 }

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::PersistentMap;
+use crate::abandoned::{Abandoned, GroupInTopic};
+use crate::access::{AccessDifference, AccessDifferences, DifferenceList, RecordedAccess};
 use crate::acls::{AclBinding, AclChange, AclRecord, AclState};
 use crate::adoption::ExistingTopicState;
 use crate::audit::{AuditTrail, ConfigNames, RefusedAttempts, RefusedRequest};
@@ -31,6 +32,13 @@ use crate::failback::{Failback, FailbackMode, FormerSource};
 use crate::fill::{Fill, FillIdentity};
 use crate::fillers::{Fillers, FirstCopy};
 use crate::fleet::{Authority, Fleet, FleetId, JoinToken, Node, NodeState, PartitionKey};
+use crate::following::Following;
+use crate::history_skip::{EmptiedPartition, HistorySkip};
+use crate::homes::{LinkHomes, OwnAcl, OwnChanges, OwnResources, OwnTopic, WayBack};
+use crate::own_readers::{OwnReader, OwnReaders};
+use crate::share_groups::{Aim, Aims, ConfigHistory, ShareGroupRecord};
+use crate::whereabouts::{Side, Sighting, Whereabouts};
+use crate::{PersistentMap, PersistentSet};
 use crate::link_operation::BlockTimeout;
 use crate::manager::{LinkManager, ManagerHandOver, MirrorManager};
 use crate::model::{
@@ -266,4 +274,36 @@ pin! {
 pin! {
     StopOffset { offset: i64, metadata: String }
     TopicOffsets { topic: Arc<str>, producer: ProducerIdentity, groups: StopOffsets }
+}
+
+// Format 20 and command level 22 share these types with the model.
+pin! {
+    Abandoned { producer: ProducerIdentity, since_ms: i64 }
+    AccessDifference { principal: Arc<str>, detail: Arc<str>, topics: Option<BTreeSet<Arc<str>>> }
+    AccessDifferences { refused: DifferenceList, writers: DifferenceList }
+    Aim { source_topic_id: TopicId, offset: i64 }
+    ConfigHistory {
+        arrived: BTreeMap<String, String>, deleted: BTreeMap<String, String>, written: BTreeMap<String, String>
+    }
+    DifferenceList { listed: Vec<AccessDifference>, unlisted: u64 }
+    EmptiedPartition { diverged_at: i64, end: i64, records_end: i64 }
+    Following { original: LinkId, own_keys: BTreeSet<String> }
+    GroupInTopic { group: Arc<str>, topic: Arc<str> }
+    HistorySkip { emptied: BTreeMap<u32, EmptiedPartition>, markers: Option<Fill>, unfenced: BTreeSet<u32> }
+    LinkHomes {
+        own: Option<OwnResources>, knows_all_mirrors: bool, former_mirrors: PersistentSet<Arc<str>>,
+        way_back: Option<WayBack>, closed_mirrors: PersistentSet<Arc<str>>,
+        acl_routes: PersistentMap<AclBinding, Arc<BTreeSet<Arc<str>>>>, own_readers: OwnReaders
+    }
+    OwnChanges {
+        topics: Vec<(Arc<str>, Option<OwnTopic>)>, acls: Vec<(AclBinding, Option<OwnAcl>)>, has_other_fleet: bool
+    }
+    OwnReader { producer: ProducerIdentity, copies: BTreeMap<i32, i64> }
+    OwnResources {
+        topics: PersistentMap<Arc<str>, OwnTopic>, acls: PersistentMap<AclBinding, OwnAcl>, has_other_fleet: bool
+    }
+    RecordedAccess { differences: Arc<AccessDifferences>, at_ms: i64 }
+    ShareGroupRecord { aims: Aims, configs: ConfigHistory }
+    Sighting { topic: Arc<str>, producer: Option<ProducerIdentity>, side: Side }
+    Whereabouts { seen_at: Option<Side>, had_silent_origin: bool, is_outdated: bool, left_for: Option<Arc<str>> }
 }

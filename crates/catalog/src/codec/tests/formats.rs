@@ -270,5 +270,5 @@ fn a_newer_version_is_refused_with_its_number() {
     check_catalog_version(&newer).expect_err("newer");
     check_catalog_version(&encode_catalog(&Catalog::default())[..1]).expect("this build's own");
     let error = decode_catalog(&newer).expect_err("newer");
-    assert_eq!(error.to_string(), "written in format 21, this build reads up to 20: use a newer lockstep");
+    assert_eq!(error.to_string(), "written in format 22, this build reads up to 21: use a newer lockstep");
 }

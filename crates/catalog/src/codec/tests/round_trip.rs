@@ -17,9 +17,9 @@ proptest! {
         prop_assert_eq!(&decode_catalog(&encode_as(CATALOG_VERSION, &catalog))?, &catalog);
     }
 
-    /// A node of 0.4.0 must be able to read the snapshots of an upgraded leader.
+    /// A node of 0.5.0 must be able to read the snapshots of an upgraded leader.
     #[test]
-    fn any_older_snapshot_is_rewritten_in_format_19_while_a_member_needs_that(
+    fn any_older_snapshot_is_rewritten_in_format_20_while_a_member_needs_that(
         seed in any::<u64>(),
         len_max in 0..4_u64,
         version in 15..=released::VERSION,
@@ -29,11 +29,12 @@ proptest! {
             17 => arbitrary::<released::format_17::Catalog>(seed, len_max).into(),
             18 => arbitrary::<released::format_18::Catalog>(seed, len_max).into(),
             19 => arbitrary::<released::format_19::Catalog>(seed, len_max).into(),
+            20 => arbitrary::<released::format_20::Catalog>(seed, len_max).into(),
             _ => arbitrary::<Snapshot>(seed, len_max).into(),
         };
         catalog.nodes.insert(NodeId(0), Node { level: released::LEVEL, ..Node::default() });
         let bytes = encode_catalog(&catalog);
-        prop_assert_eq!(bytes[0], 19);
+        prop_assert_eq!(bytes[0], 20);
         prop_assert_eq!(decode_catalog(&bytes)?, catalog);
     }
 }
@@ -78,7 +79,7 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (20, 158_888_126_017_162_842),
+        (21, 158_888_126_017_162_842),
         "The layout of the catalog has changed. If no release writes this format, record the new \
          fingerprint. Otherwise start a new format, as the documentation of `codec` describes."
     );

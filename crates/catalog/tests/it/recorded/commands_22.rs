@@ -118,9 +118,3 @@ fn the_values_of_level_22_keep_their_encoding() {
     }
 }
 
-#[test]
-fn no_value_of_level_22_reaches_an_older_node() {
-    for action in actions_of_level_22() {
-        assert!(action.level() >= 22, "{action:?}");
-    }
-}

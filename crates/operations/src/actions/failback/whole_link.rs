@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actors::lifecycle::preflight::failback::whole_link::{PlannedTopic, submit_plans};
 use api_model::{FailBackLink, LinkOperationRow, TopicOutcome};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
-use catalog::{Feature, Link, LinkId, MirrorStatus};
+use catalog::{Link, LinkId, MirrorStatus};
 use futures_util::future::BoxFuture;
 
 use super::consent::Consent;
@@ -35,15 +35,6 @@ pub fn start<'a>(
         let catalog = &applied.catalog;
         let link = find_link(catalog, cluster, name)?;
         api.caller.require_source(catalog, link)?;
-        if body.skip_history
-            && let Some(node) = catalog.nodes.values().find(|node| node.level < Feature::HistorySkips.level())
-        {
-            return Err(ApiError::conflict(format!(
-                "node '{}' runs a version of lockstep that cannot skip history: upgrade it first, or fail back without \
-                 --skip-history (skip_history)",
-                node.name
-            )));
-        }
         let skipped = skipping::parse(&body.skip_topics)?;
         if link.skipping(&skipped)?.has_operation(OperationKind::Failback, true) {
             return describe(api, cluster, name).await;

@@ -74,12 +74,8 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
 fn fetches(cluster: &ClusterFacts) -> Vec<Finding> {
     let label = cluster.label();
     let mut nodes_by_error: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    let mut older = Vec::new();
     for (node, reach) in &cluster.reach {
         let Ok(reach) = reach else { continue };
-        if reach.fetch_errors.is_none() && !reach.brokers.is_empty() {
-            older.push(node);
-        }
         for error in reach.fetch_errors.iter().flatten() {
             nodes_by_error.entry(error).or_default().push(node);
         }
@@ -91,12 +87,6 @@ fn fetches(cluster: &ClusterFacts) -> Vec<Finding> {
             Diagnosis::FetchFails
                 .finding(format!("broker {broker} of {label} serves no Fetch for {nodes}: {error}")),
         );
-    }
-    if !older.is_empty() {
-        let nodes = named("node", older);
-        findings.push(Check::Connection.not_checked(format!(
-            "the version of {nodes} tries no Fetch at {label}, and measures no distance"
-        )));
     }
     findings
 }

@@ -57,8 +57,8 @@ impl TestCluster {
 }
 
 impl TestNode {
-    async fn lived_in(level: u32, clusters: &[&str]) -> Self {
-        let node = Self::start_at_level(level).await;
+    async fn lived_in(clusters: &[&str]) -> Self {
+        let node = Self::start().await;
         for name in clusters {
             assert_eq!(node.create_cluster(name).await.status, 201);
         }
@@ -68,8 +68,8 @@ impl TestNode {
     }
 
     /// Both clusters have their own topic `audit`.
-    async fn with_namesakes(level: u32) -> Self {
-        let node = Self::lived_in(level, &["east", "west"]).await;
+    async fn with_namesakes() -> Self {
+        let node = Self::lived_in(&["east", "west"]).await;
         for (cluster, grant) in [(node.east(), EAST_WRITES_AUDIT), (node.west(), WEST_WRITES_AUDIT)] {
             cluster.add_topic("audit");
             cluster.grant(&[grant]);
@@ -123,9 +123,7 @@ impl TestNode {
 
 #[tokio::test(start_paused = true)]
 async fn no_grant_is_copied_onto_a_topic_of_the_destination() {
-    // A fleet with a node of the previous release keeps no list.
-    for level in [catalog::fleet::LEVEL, catalog::upgrade::OLDEST_PEER_LEVEL] {
-        let node = TestNode::with_namesakes(level).await;
+    let node = TestNode::with_namesakes().await;
         let reads_empty = "ALLOW User:reader READ TOPIC LITERAL prepared *";
         node.west().add_empty_topic("prepared");
         node.east().grant(&[reads_empty]);
@@ -134,12 +132,11 @@ async fn no_grant_is_copied_onto_a_topic_of_the_destination() {
         assert!(node.west().has_acl(READS_ORDERS) && node.west().has_acl(reads_empty));
         let tasks = node.task_list().await;
         assert!(tasks.contains("the destination has its own topic of that name"), "{tasks}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_deny_is_copied_onto_a_topic_of_the_destination() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     let deny = "DENY User:clerk READ TOPIC LITERAL audit *";
     node.east().grant(&[deny]);
     node.link_east_west(&["orders"]).await;
@@ -150,7 +147,7 @@ async fn no_deny_is_copied_onto_a_topic_of_the_destination() {
 async fn a_later_grant_on_a_group_of_the_destination_is_reported() {
     const REMARK: &str = "also opens groups that the destination already has: 'app'";
     for (topic, is_own) in [("audit", true), ("orders", false)] {
-        let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+        let node = TestNode::with_namesakes().await;
         node.link_east_west(&["orders"]).await;
         node.west().commit("app", topic, 0, 1);
         node.east().grant(&[JOINS]);
@@ -163,7 +160,7 @@ async fn a_later_grant_on_a_group_of_the_destination_is_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_filter_that_names_a_topic_of_the_destination_copies_its_grants() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     let filters = r#"{"aclFilters":[{"resourceFilter":{"name":"audit"},"accessFilter":{}}]}"#;
     node.link_up("east-west", ("east", "west"), &["orders"], &[("acl.filters", filters)]).await;
     sleep(SETTLED).await;
@@ -172,7 +169,7 @@ async fn a_filter_that_names_a_topic_of_the_destination_copies_its_grants() {
 
 #[tokio::test(start_paused = true)]
 async fn the_plan_names_the_grants_that_open_a_topic_or_a_group_of_the_destination() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     node.east().grant(&["ALLOW User:reader READ TOPIC LITERAL * *", JOINS]);
     node.west().commit("app", "audit", 0, 1);
     let body = json!({"configs": [{"name": "source.cluster", "value": "east"}], "selection": {"all": true}});
@@ -192,7 +189,7 @@ async fn the_plan_names_the_grants_that_open_a_topic_or_a_group_of_the_destinati
 #[tokio::test(start_paused = true)]
 async fn an_earlier_copy_is_withdrawn_only_if_the_topic_never_was_a_mirror() {
     for has_other_fleet in [false, true] {
-        let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+        let node = TestNode::with_namesakes().await;
         if has_other_fleet {
             node.west().add_topic(&format!("{RECORD_PREFIX}unknown"));
         }
@@ -211,7 +208,7 @@ async fn an_earlier_copy_is_withdrawn_only_if_the_topic_never_was_a_mirror() {
 
 #[tokio::test(start_paused = true)]
 async fn a_migrated_topic_keeps_its_grants_when_its_link_is_deleted() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     node.east().add_topic("payments");
     node.east().grant(&["ALLOW User:shop WRITE TOPIC LITERAL orders *"]);
     node.link_up("first", ("east", "west"), &["orders"], &[]).await;
@@ -226,7 +223,7 @@ async fn a_migrated_topic_keeps_its_grants_when_its_link_is_deleted() {
 
 #[tokio::test(start_paused = true)]
 async fn the_way_back_carries_only_what_is_new_since_the_stop() {
-    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let node = TestNode::lived_in(&["east", "west"]).await;
     let (east, west) = (node.east(), node.west());
     east.grant(&[READS_ORDERS]);
     node.link_east_west(&["*"]).await;
@@ -267,7 +264,7 @@ async fn the_way_back_carries_only_what_is_new_since_the_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn the_way_back_takes_no_grant_on_a_namesake_for_revoked() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     node.link_east_west(&["orders"]).await;
     node.plan_and_run(OUT, "failover", json!({})).await;
     node.west().revoke(READS_ORDERS);
@@ -279,7 +276,7 @@ async fn the_way_back_takes_no_grant_on_a_namesake_for_revoked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_topic_from_the_failover_is_closed_in_the_standby_until_the_next_one() {
-    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let node = TestNode::lived_in(&["east", "west"]).await;
     let [grant, deny] = ["ALLOW", "DENY"].map(|kind| format!("{kind} User:app WRITE TOPIC LITERAL new *"));
     node.link_east_west(&["*"]).await;
     for trip in 0..2 {
@@ -303,7 +300,7 @@ async fn a_topic_from_the_failover_is_closed_in_the_standby_until_the_next_one()
 
 #[tokio::test(start_paused = true)]
 async fn the_way_back_leaves_a_new_topic_of_an_application_of_the_standby() {
-    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let node = TestNode::lived_in(&["east", "west"]).await;
     node.east().grant(&["ALLOW User:shop WRITE TOPIC PREFIXED west-shop *"]);
     node.west().grant(&[
         "ALLOW User:west-app WRITE TOPIC PREFIXED west- *",
@@ -325,7 +322,7 @@ async fn the_way_back_leaves_a_new_topic_of_an_application_of_the_standby() {
 
 #[tokio::test(start_paused = true)]
 async fn the_way_back_outlasts_its_original() {
-    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let node = TestNode::lived_in(&["east", "west"]).await;
     node.west().add_topic("own");
     node.west().grant(&[OLD_DENY]);
     node.link_east_west(&["*"]).await;
@@ -344,7 +341,7 @@ async fn no_acl_returns_around_a_ring_or_a_mesh() {
     let ring = [("east", "west"), ("west", "south"), ("south", "east")];
     let mesh = [ring, ring.map(|(from, to)| (to, from))].concat();
     for links in [&ring[..], &mesh] {
-        let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west", "south"]).await;
+        let node = TestNode::lived_in(&["east", "west", "south"]).await;
         node.east().grant(&[READS_ORDERS, JOINS]);
         for (from, to) in links {
             let prefix = format!("{from}.");
@@ -365,7 +362,7 @@ async fn no_acl_returns_around_a_ring_or_a_mesh() {
 
 #[tokio::test(start_paused = true)]
 async fn a_ring_that_another_fleet_closes_stops_growing() {
-    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let node = TestNode::lived_in(&["east", "west"]).await;
     let other =
         TestNode::start_beside(node.clusters.clone(), node.api.clock.clone(), catalog::fleet::LEVEL).await;
     for name in ["east", "west"] {
@@ -383,7 +380,7 @@ async fn a_ring_that_another_fleet_closes_stops_growing() {
 
 #[tokio::test(start_paused = true)]
 async fn active_active_is_protected_only_if_the_clients_may_use_the_other_clusters_own_topic() {
-    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let node = TestNode::with_namesakes().await;
     node.east().revoke(EAST_WRITES_AUDIT);
     node.east().grant(&["ALLOW User:east-app WRITE TOPIC LITERAL audit *"]);
     let protection = async || node.get(&format!("/kafka/v3/{OUT}")).await.body["protection"].take();

@@ -279,12 +279,3 @@ async fn another_mirror_of_an_emptied_partition_fails_and_stays_failed() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_fleet_with_an_older_node_refuses_the_flag() {
-    let node = TestNode::start_at_level(21).await;
-    for name in ["east", "west"] {
-        assert_eq!(node.create_cluster(name).await.status, 201);
-    }
-    assert_eq!(node.create_link("east-west").await.status, 201);
-    assert_mentions(&plan(&node, json!({"skip_history": true})).await, "node 'node-1' runs a version");
-}
