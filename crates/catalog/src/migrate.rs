@@ -157,7 +157,10 @@ impl<'a> Guesses<'a> {
 
 /// Reads [`MirrorTopic::acls_as_of_ms`] from the remark of a failover that did not store it.
 fn acls_as_of_ms(mirror: &MirrorTopic) -> Option<i64> {
-    let stop = mirror.stop.as_ref().filter(|stop| stop.kind == StopKind::FailOver && mirror.acls_as_of_ms.is_none())?;
+    let stop = mirror
+        .stop
+        .as_ref()
+        .filter(|stop| stop.kind == StopKind::FailOver && mirror.acls_as_of_ms.is_none())?;
     let remark = stop.remarks.iter().find(|remark| remark.starts_with(RECORDED_ACLS))?;
     if remark.ends_with(", and their age is unknown") {
         return Some(0);

@@ -154,7 +154,7 @@ impl Catalog {
             // previous run is rejected.
             let failure = partition.failure.take();
             // The failure of a set-up stores no divergence.
-            if let Some(divergence) = failure.as_ref().and_then(Divergence::from_failure)            {
+            if let Some(divergence) = failure.as_ref().and_then(Divergence::from_failure) {
                 partition.divergence.get_or_insert(divergence);
             }
             if failure.is_some()

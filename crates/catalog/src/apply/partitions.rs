@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use super::{ApplyResult, replace, stale_partition};
-use crate::Feature;
 use crate::command::{CommandError, Outcome};
 use crate::fill::{Fill, FillIdentity};
 use crate::model::{

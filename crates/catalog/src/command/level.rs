@@ -14,7 +14,9 @@ impl Action {
     pub fn level(&self) -> u32 {
         match self.inner() {
             Self::Batch { actions } => actions.iter().map(Self::level).fold(OLDEST_PEER_LEVEL, u32::max),
-            Self::RecoverLink { record, .. } if !LinkRecord::is_of_release(record) => Feature::WholeRecords.level(),
+            Self::RecoverLink { record, .. } if !LinkRecord::is_of_release(record) => {
+                Feature::WholeRecords.level()
+            }
             _ => OLDEST_PEER_LEVEL,
         }
     }
@@ -59,5 +61,4 @@ mod tests {
         catalog.nodes.remove(&NodeId(2));
         assert_eq!(catalog.check_members_have(OLDEST_PEER_LEVEL + 1), Ok(()));
     }
-
 }

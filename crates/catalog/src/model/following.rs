@@ -174,7 +174,8 @@ impl Catalog {
     pub fn original_of(&self, link: &Link) -> Option<(&Link, Following)> {
         let Some(stored) = &link.following else { return self.unmigrated()?.original_of(link) };
         let original = self.links.get(&stored.original).map(|original| &**original);
-        let original = original.or_else(|| self.routes().opposite(link).find(|other| link.is_named_after(other)))?;
+        let original =
+            original.or_else(|| self.routes().opposite(link).find(|other| link.is_named_after(other)))?;
         Some((original, Following { original: original.id.clone(), own_keys: stored.own_keys.clone() }))
     }
 

@@ -227,25 +227,6 @@ pub enum OperationRequest {
     },
 }
 
-impl OperationRequest {
-    /// Returns true if the request has a topic with [`TopicFailback::Empty`].
-    pub(crate) fn skips_history(&self) -> bool {
-        match self {
-            Self::Failback { topics, .. }
-            | Self::PreparedFailback { topics, .. }
-            | Self::Revert { topics, .. } => {
-                topics.values().any(|method| matches!(method, TopicFailback::Empty { .. }))
-            }
-            Self::Skipping { request, .. } | Self::Wave { request, .. } | Self::Carrying { request, .. } => {
-                request.skips_history()
-            }
-            Self::FailOver | Self::Promote { .. } | Self::PromoteWithin { .. } | Self::CancelPromotion => {
-                false
-            }
-        }
-    }
-}
-
 impl fmt::Display for OperationRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

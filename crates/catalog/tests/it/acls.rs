@@ -235,4 +235,3 @@ fn names_of_stopped_mirrors_are_bounded_and_the_others_counted() {
     let record = recorded(&catalog);
     assert_eq!((record.stopped.len(), record.stopped_unnamed), (STOPPED_MAX, 1));
 }
-

@@ -285,9 +285,7 @@ fn no_promotion_starts_for_an_impossible_or_unsupported_reversal() {
         &mut paused,
         Action::AlterLinkConfigs { link: key("west-east").link, expected: Default::default(), configs },
     );
-    for (mut catalog, why) in
-        [(chain, "already exists"), (paused, "is paused")]
-    {
+    for (mut catalog, why) in [(chain, "already exists"), (paused, "is paused")] {
         runs(&mut catalog, "east-west", 5);
         assert!(apply_rejected(&mut catalog, reverse_running_mirror()).contains(why));
     }

@@ -70,4 +70,3 @@ fn bidirectional_link_is_created_atomically() {
     assert_eq!(catalog.links.len(), before.links.len() + 1);
     assert!(catalog.link_on("west", "b").is_none());
 }
-

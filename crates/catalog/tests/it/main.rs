@@ -14,6 +14,7 @@ mod fleet;
 mod lifecycle;
 mod link_operations;
 mod links;
+mod migrate;
 mod ordering;
 mod persistent;
 mod placement;

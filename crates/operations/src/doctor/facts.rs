@@ -120,9 +120,7 @@ impl ClusterFacts {
 
     /// Returns each node's round trip in milliseconds.
     pub fn round_trips(&self) -> impl Iterator<Item = (&String, u64)> + Clone {
-        self.reach.iter().filter_map(|(node, reach)| {
-            Some((node, reach.as_ref().ok()?.round_trip_ms?))
-        })
+        self.reach.iter().filter_map(|(node, reach)| Some((node, reach.as_ref().ok()?.round_trip_ms?)))
     }
 
     pub fn is_allowed(&self, resource: &Resource, operation: Operation) -> Option<bool> {

@@ -35,10 +35,6 @@ use crate::fleet::{Authority, Fleet, FleetId, JoinToken, Node, NodeState, Partit
 use crate::following::Following;
 use crate::history_skip::{EmptiedPartition, HistorySkip};
 use crate::homes::{LinkHomes, OwnAcl, OwnChanges, OwnResources, OwnTopic, WayBack};
-use crate::own_readers::{OwnReader, OwnReaders};
-use crate::share_groups::{Aim, Aims, ConfigHistory, ShareGroupRecord};
-use crate::whereabouts::{Side, Sighting, Whereabouts};
-use crate::{PersistentMap, PersistentSet};
 use crate::link_operation::BlockTimeout;
 use crate::manager::{LinkManager, ManagerHandOver, MirrorManager};
 use crate::model::{
@@ -47,6 +43,7 @@ use crate::model::{
     SourceObservation, TopicId, WatermarkSample,
 };
 use crate::ordering::{Membership, MembershipUpdate, MirrorOrdering};
+use crate::own_readers::{OwnReader, OwnReaders};
 use crate::ownership::{LinkOwnership, Takeover};
 use crate::positions::{Fingerprint, PositionUpdate, SavedPosition};
 use crate::preparation::{Preparation, PreparationPhase, UnpreparedPartition};
@@ -58,14 +55,17 @@ use crate::risks::{Names, ObservedRisk, RecordedRisk, RiskChange, RiskKind};
 use crate::schema_scope::{ContextIds, SchemaScope};
 use crate::schemas::{ConflictKind, SchemaConflict, SchemaPhase, SchemaReport, SchemaSync};
 use crate::secret_keys::SecretKey;
+use crate::share_groups::{Aim, Aims, ConfigHistory, ShareGroupRecord};
 use crate::stop::{Stop, StopKind, StoppedPartition};
 use crate::stop_offsets::{StopOffset, StopOffsets, TopicOffsets};
 use crate::topic_checks::{TopicCheck, TopicFacts, TopicLayout};
 use crate::unfinished::{
     Owed, OwedConfig, OwedConfigs, OwedOffset, OwedOffsets, Unfinished, UnfinishedStop, UnfinishedStops,
 };
+use crate::whereabouts::{Side, Sighting, Whereabouts};
 use crate::write_blocks::{BlockChange, BlockState, WriteBlock};
 use crate::writers::{FenceDecision, StopAcknowledgement, Writer, Writers};
+use crate::{PersistentMap, PersistentSet};
 
 /// Fails to compile unless each struct has exactly the listed fields, with the listed types.
 macro_rules! pin {

@@ -117,4 +117,3 @@ fn the_values_of_level_22_keep_their_encoding() {
         assert_eq!(codec::decode::<Action>(bytes).expect("readable"), action);
     }
 }
-

@@ -15,7 +15,7 @@ use super::{read, reverse_link, topics};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{Decision, describe, skipping};
 use crate::api::{Api, find_link};
-use crate::error::{ApiError, ApiResult};
+use crate::error::ApiResult;
 use crate::views::fills::{self, Preparing};
 use crate::views::link_operation::{OperationPlan, source_name};
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link};
+use catalog::command::NodeDescription;
+use catalog::{Action, Catalog, Command, Link};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -50,6 +51,18 @@ fn select(groups: &[&str], topics: &[&str]) -> Value {
 
 fn back(catalog: &Catalog) -> Link {
     Link::clone(catalog.link_on("east", "east-west-back").expect("the reverse link"))
+}
+
+/// Plays the upgrade of the catalog's only node from the previous release.
+fn upgrade(catalog: &mut Catalog) {
+    let (&node, member) = catalog.nodes.iter_mut().next().expect("a member");
+    let description = NodeDescription {
+        name: member.name.clone(),
+        address: None,
+        level: std::mem::replace(&mut member.level, catalog::upgrade::OLDEST_PEER_LEVEL),
+        version: member.version.clone(),
+    };
+    catalog.apply(Command { at_ms: 0, action: Action::RecordStart { node, description } }).expect("a start");
 }
 
 /// Commits in west, and returns true if the offset reaches east.
@@ -133,6 +146,7 @@ async fn a_reverse_link_of_an_earlier_version_follows_as_far_as_the_audit_trail_
     let id = unrelated.id.clone();
     earlier.links.insert(id.clone(), Arc::new(unrelated));
     let for_trip = |mut catalog: Catalog| {
+        upgrade(&mut catalog);
         catalog.follow_for_trip(&id, &node.link(), 0).expect("the link");
         let configs = back(&catalog).configs;
         [configs[GROUPS].contains("second"), configs[TOPICS].contains("own")]

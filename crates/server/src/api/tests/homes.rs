@@ -124,14 +124,14 @@ impl TestNode {
 #[tokio::test(start_paused = true)]
 async fn no_grant_is_copied_onto_a_topic_of_the_destination() {
     let node = TestNode::with_namesakes().await;
-        let reads_empty = "ALLOW User:reader READ TOPIC LITERAL prepared *";
-        node.west().add_empty_topic("prepared");
-        node.east().grant(&[reads_empty]);
-        node.link_east_west(&["orders"]).await;
-        assert!(!node.west().has_acl(EAST_WRITES_AUDIT));
-        assert!(node.west().has_acl(READS_ORDERS) && node.west().has_acl(reads_empty));
-        let tasks = node.task_list().await;
-        assert!(tasks.contains("the destination has its own topic of that name"), "{tasks}");
+    let reads_empty = "ALLOW User:reader READ TOPIC LITERAL prepared *";
+    node.west().add_empty_topic("prepared");
+    node.east().grant(&[reads_empty]);
+    node.link_east_west(&["orders"]).await;
+    assert!(!node.west().has_acl(EAST_WRITES_AUDIT));
+    assert!(node.west().has_acl(READS_ORDERS) && node.west().has_acl(reads_empty));
+    let tasks = node.task_list().await;
+    assert!(tasks.contains("the destination has its own topic of that name"), "{tasks}");
 }
 
 #[tokio::test(start_paused = true)]

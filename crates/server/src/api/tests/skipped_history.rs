@@ -278,4 +278,3 @@ async fn another_mirror_of_an_emptied_partition_fails_and_stays_failed() {
         node.post(&format!("{OTHERS}:resume"), json!({"mirror_topic_names": ["orders"]})).await;
     }
 }
-
