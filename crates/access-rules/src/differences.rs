@@ -2,13 +2,12 @@
 //!
 //! The operator's acceptance is applied here and not in the comparison, so that it also works during an outage.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use api_model::text::{flag, lockstep};
 use catalog::access::{AccessDifference, DifferenceList};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Link, MirrorStatus, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use kafka::authorizer::EVERY_PRINCIPAL;
 use settings::link_keys::ACL_ACCEPTED_DIFFERENCES;
 use settings::principals::{STRICT_PRINCIPALS_MAX, strict_principals};
@@ -145,21 +144,4 @@ fn refused_on(link: &Link, mirrors: &[&MirrorTopic]) -> Option<String> {
 pub fn risk_at_stop(link: &Link, mirror: &MirrorTopic) -> Option<RiskChange> {
     let observed = ObservedRisk::new(refused_users(link, mirror)?);
     Some(RiskChange::of_mirror(mirror, RiskKind::AccessLost, Some(observed)))
-}
-
-/// Returns the link as its recovery record takes it. That format has no differences, so the refused users join a risk that
-/// it has. The recovered link's first round replaces that risk.
-pub fn for_recovery(link: &Link) -> Cow<'_, Link> {
-    const KIND: RiskKind = RiskKind::AccessNotCopied;
-    if link.access.differences.refused.listed.is_empty() {
-        return Cow::Borrowed(link);
-    }
-    let running =
-        link.mirrors.values().map(|mirror| &**mirror).filter(|mirror| mirror.status != MirrorStatus::Stopped);
-    let Some(refused) = refused_on(link, &Vec::from_iter(running)) else { return Cow::Borrowed(link) };
-    let mut detail = format!("the lost fleet had found that, {refused}");
-    detail.extend(link.risks.get(&KIND).map(|held| format!("; {}", held.observed.detail)));
-    let mut recorded = link.clone();
-    recorded.record_risks([RiskChange::of_link(KIND, Some(ObservedRisk::new(detail)))], link.access.at_ms);
-    Cow::Owned(recorded)
 }

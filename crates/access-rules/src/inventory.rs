@@ -32,9 +32,7 @@ pub struct Reading {
 pub fn is_kept(catalog: &Catalog, link: &Link) -> bool {
     let copies_new_things =
         AUTO_CREATE_ENABLE.is_enabled(&link.configs) || AclSettings::of(&link.configs).is_some();
-    copies_new_things
-        && !link.is_taken()
-        && !catalog.routes().has_moved_clients(link)
+    copies_new_things && !link.is_taken() && !catalog.routes().has_moved_clients(link)
 }
 
 /// Returns true if a topic of the destination belongs in the link's list. The link has no business outside its prefix.

@@ -6,7 +6,7 @@ pub mod input;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::recovery::{LinkRecord, RecordError, RecordedMirrors};
+use catalog::recovery::{EncodedRecord, LinkRecord, RecordError, RecordedMirrors};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
 use consensus::Applied;
@@ -45,7 +45,7 @@ pub(crate) struct RecordWriter {
 /// The record that the destination is known to have.
 struct Stored {
     record: LinkRecord,
-    bytes: Vec<u8>,
+    encoded: EncodedRecord,
     confirmed_at: Instant,
 }
 
@@ -80,7 +80,9 @@ impl LinkTask for RecordWriter {
         match result {
             Ok(()) => {
                 (self.failing_since, self.cause) = (None, None);
-                if report(context, None).await {
+                let stored = self.stored.as_ref().filter(|_| link.keeps_record());
+                let exceeded = stored.and_then(|stored| stored.encoded.exceeded.as_ref());
+                if report(context, exceeded.map(lists_left_out)).await {
                     self.recorded_index = Some(applied.index);
                 }
             }
@@ -102,31 +104,30 @@ impl RecordWriter {
         catalog: &Catalog,
         link: &Link,
     ) -> Result<(), WriteError> {
-        let recorded = access_rules::differences::for_recovery(link);
-        let record = LinkRecord::of(catalog, &recorded, input::is_recorded, &mut self.mirrors);
+        let record = LinkRecord::of(catalog, link, input::is_recorded, &mut self.mirrors);
         let known = self.stored.take();
         let has_changed = known.as_ref().is_some_and(|stored| record.differs_from(&stored.record));
-        let bytes = match known {
+        let encoded = match known {
             Some(stored) if !has_changed && stored.confirmed_at.elapsed() < READ_BACK_INTERVAL => {
                 self.stored = Some(Stored { record, ..stored });
                 return Ok(());
             }
-            Some(stored) if !has_changed => stored.bytes,
-            _ => record.encode()?,
+            Some(stored) if !has_changed => stored.encoded,
+            _ => record.encode_to_fit()?,
         };
+        let bytes = &encoded.bytes;
         self.interval = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MAX);
         // A former manager must not replace a newer record.
         let gate = context.permit(|_, link| link.keeps_record());
-        if has_changed || !is_stored(context, link, &bytes).await? {
+        if has_changed || !is_stored(context, link, bytes).await? {
             let clusters = &context.clusters;
-            recovery_store::write(clusters.destination(), link, &bytes, clusters.now_ms(), Some(gate))
-                .await?;
+            recovery_store::write(clusters.destination(), link, bytes, clusters.now_ms(), Some(gate)).await?;
             // A login that may write the record but not read it could not recover the link.
-            if !has_changed && !is_stored(context, link, &bytes).await? {
+            if !has_changed && !is_stored(context, link, bytes).await? {
                 return Err(StoreError::Unavailable("the record was replaced at once".into()).into());
             }
         }
-        self.stored = Some(Stored { record, bytes, confirmed_at: Instant::now() });
+        self.stored = Some(Stored { record, encoded, confirmed_at: Instant::now() });
         Ok(())
     }
 
@@ -150,6 +151,13 @@ impl RecordWriter {
         let risk = ObservedRisk::new(format!("the recovery record is missing or out of date: {reason}"));
         report(context, Some(risk)).await;
     }
+}
+
+fn lists_left_out(limit: &RecordError) -> ObservedRisk {
+    ObservedRisk::new(format!(
+        "the recovery record lacks the destination's own topics, ACLs and readers, the starts of share groups and the \
+         offsets for a revert, because the whole record {limit}"
+    ))
 }
 
 /// Compares the bytes, so that a running fleet never decodes what somebody else has written.

@@ -362,18 +362,3 @@ fn a_way_back_counts_only_the_users_that_a_carried_grant_names() {
         ["User:a: no SCRAM-SHA-256 login, no grant of READ on the group prefix 'west-'"]
     );
 }
-
-#[test]
-fn a_recovery_record_names_the_refused_users_that_are_not_accepted() {
-    use catalog::recovery::LinkRecord;
-    let recorded = |case: &Case| {
-        let link = differences::for_recovery(&case.link);
-        let record = LinkRecord::of(&Catalog::default(), &link, |_, _| true, &mut Default::default());
-        record.link().risks.get(&RiskKind::AccessNotCopied).map(|risk| risk.observed.detail.to_string())
-    };
-    let mut case = case(&[READ], &[DENY]);
-    assert_eq!(recorded(&case), None);
-    case.record();
-    assert!(recorded(&case).is_some_and(|detail| detail.contains("refuses User:a (a DENY")));
-    assert_eq!(recorded(&case.with(Link::ACCEPTED_DIFFERENCES_KEY, "User:a")), None);
-}

@@ -7,10 +7,11 @@ use super::events::Cause;
 use crate::command::NewLink;
 use crate::events::LinkName;
 use crate::fill::FILL_EPOCHS_MAX;
+use crate::homes::WayBack;
 use crate::ownership::LinkOwnership;
 use crate::recovery::{COUNTER_MARGIN, LinkRecord};
 use crate::unfinished::UnfinishedStop;
-use crate::{Action, Catalog, Cluster, CommandError, Link, Outcome};
+use crate::{Action, Catalog, Cluster, CommandError, Feature, Link, LinkId, Outcome};
 
 impl Catalog {
     pub(super) fn recover_link(
@@ -20,6 +21,7 @@ impl Catalog {
         ownership: LinkOwnership,
         cause: &Cause,
     ) -> ApplyResult {
+        let is_of_release = LinkRecord::is_of_release(record);
         let record = LinkRecord::decode(record)
             .map_err(|error| CommandError::Invalid { field: "record".into(), message: error.to_string() })?;
         if self.links.get(&record.link.id).is_some_and(|known| follows_directly(ownership, known.ownership)) {
@@ -42,9 +44,31 @@ impl Catalog {
         };
         changed.apply_part(Action::CreateLink(new), cause)?;
         changed.add_entries_of(&link, record.rest);
-        changed.links.insert(link.id.clone(), Arc::new(for_new_fleet(link)));
+        let link = Arc::new(for_new_fleet(link));
+        changed.links.insert(link.id.clone(), link.clone());
+        let recovered = changed.routes().opposite(&link).filter(|other| other.ownership.generation > 0);
+        let related = Vec::from_iter(recovered.chain([&*link]).map(|related| related.id.clone()));
+        if changed.supports(Feature::Migrated) {
+            if is_of_release {
+                changed.migrate(&related);
+            }
+            related.iter().try_for_each(|id| changed.rejoin_original(id))?;
+        }
         *self = changed;
         Ok(Outcome::Done)
+    }
+
+    /// Lets a recovered way back use the list of its original again, which stays current for later trips.
+    fn rejoin_original(&mut self, id: &LinkId) -> Result<(), CommandError> {
+        let back = self.links.get(id).filter(|back| back.homes.way_back.is_some());
+        let original = back.and_then(|back| self.links.get(&back.following.as_ref()?.original));
+        if let Some(original) =
+            original.filter(|link| link.homes.own.is_some() && link.homes.way_back.is_none())
+        {
+            let way_back = WayBack::Of(original.id.clone());
+            self.link_mut(id)?.homes.way_back = Some(way_back);
+        }
+        Ok(())
     }
 
     /// Returns the source's name. An existing registration stays as it is, so a record cannot redirect a login.

@@ -3,7 +3,10 @@
 use super::LinkRecord;
 use crate::acls::{ACLS_MAX, AclBinding};
 use crate::apply::PARTITIONS_MAX;
-use crate::{MirrorStatus, MirrorTopic};
+use crate::homes::{OWN_MAX, OwnResources, WayBack};
+use crate::link_operation::CARRIED_GROUPS_MAX;
+use crate::own_readers::OWN_READERS_MAX;
+use crate::{Link, MirrorStatus, MirrorTopic, following, share_groups, stop_offsets};
 
 /// No fleet counts this far, and a counter below it cannot overflow.
 const COUNTER_MAX: u64 = 1 << 48;
@@ -28,6 +31,53 @@ pub(super) fn record(record: &LinkRecord) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks the fields that only a record of the current format has. A release accepts any list of a way back.
+pub(super) fn newer_fields(link: &Link) -> Result<(), String> {
+    if !has_bounded_lists(link) {
+        return Err("its lists of topics, ACLs or groups exceed the limits of a link".into());
+    }
+    if let Some(relation) = &link.following
+        && (relation.original == link.id
+            || !relation.own_keys.iter().all(|own| following::keys().any(|key| key == own)))
+    {
+        return Err("its relation to another link is not valid".into());
+    }
+    match link.mirrors.values().chain(link.kept_copies.values()).find(|mirror| !has_valid_history(mirror)) {
+        Some(mirror) => Err(format!("the history of mirror topic {:?} contradicts its state", mirror.name)),
+        None => Ok(()),
+    }
+}
+
+fn has_bounded_lists(link: &Link) -> bool {
+    let is_bounded = |own: &OwnResources| {
+        own.topics.len().max(own.acls.len()) <= OWN_MAX && own.acls.keys().all(AclBinding::is_bounded)
+    };
+    let left_behind = match &link.homes.way_back {
+        Some(WayBack::OfDeleted(list)) => list.as_ref(),
+        _ => None,
+    };
+    let differences = &link.access.differences;
+    let share_group_bytes: usize = link.share_groups.iter().map(|(group, record)| record.bytes(group)).sum();
+    link.homes.own.iter().chain(left_behind).all(is_bounded)
+        && link.homes.acl_routes.keys().all(AclBinding::is_bounded)
+        && link.homes.own_readers.len() <= OWN_READERS_MAX
+        && link.carried_groups.len() <= CARRIED_GROUPS_MAX
+        && share_group_bytes <= share_groups::LINK_BYTES_MAX
+        && differences.refused.unlisted.max(differences.writers.unlisted) <= COUNTER_MAX
+}
+
+/// Checks what the mirror remembers of its set-up and of its stop.
+fn has_valid_history(mirror: &MirrorTopic) -> bool {
+    let exists = |partition: u32| (partition as usize) < mirror.partitions.len();
+    mirror.kept_starts.keys().copied().all(exists)
+        && mirror
+            .emptied_partitions()
+            .all(|(partition, emptied)| exists(partition) && (0..=emptied.end).contains(&emptied.records_end))
+        && mirror.offsets_at_stop.as_ref().is_none_or(|groups| {
+            mirror.is_fenced() && stop_offsets::bytes(&mirror.name, groups) <= stop_offsets::LINK_BYTES_MAX
+        })
 }
 
 fn has_valid_partitions(mirror: &MirrorTopic) -> bool {

@@ -60,12 +60,9 @@ impl LinkRecord {
             },
             manager: Default::default(),
             ownership: Default::default(),
-            carried_groups: Default::default(),
             homes: of_homes(catalog, link),
-            following: None,
-            access: Default::default(),
+            // These times order removals. A new fleet begins the waits again.
             abandoned_offsets: Default::default(),
-            share_groups: Default::default(),
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.
@@ -78,16 +75,34 @@ impl LinkRecord {
         }
         recorded.configs.retain(|name, value| keeps(name, value));
         recorded.risks.remove(&RiskKind::RecoveryRecordNotWritten);
-        recorded.risks.retain(|kind, _| *kind < RiskKind::FIRST_OF_LEVEL_21);
         let rest = of_catalog(catalog, &recorded, keeps);
         Self { link: recorded, rest }
     }
+
+    /// Returns the record without the lists that grow with the destination's own topics, ACLs and groups. A way back
+    /// keeps the list of what it leaves behind.
+    pub(super) fn without_lists(&self) -> Self {
+        let mut link = self.link.clone();
+        link.homes.own = None;
+        link.homes.own_readers = Default::default();
+        link.homes.acl_routes = Default::default();
+        link.share_groups = Default::default();
+        for mirror in link.mirrors.values_mut().filter(|mirror| mirror.offsets_at_stop.is_some()) {
+            Arc::make_mut(mirror).offsets_at_stop = None;
+        }
+        Self { link, rest: self.rest.clone() }
+    }
 }
 
-/// A way back must go on leaving its source's own topics and ACLs. A new fleet can read the rest from the clusters.
+/// A way back takes a copy of its original's list, because that link may not be recovered.
 fn of_homes(catalog: &Catalog, link: &Link) -> LinkHomes {
     let before = catalog.routes().left_behind(link).filter(|_| !link.mirrors.is_empty());
-    LinkHomes { way_back: before.map(|list| WayBack::OfDeleted(Some(list.clone()))), ..LinkHomes::default() }
+    LinkHomes {
+        way_back: link.homes.way_back.as_ref().map(|_| WayBack::OfDeleted(before.cloned())),
+        // The new fleet lacks the other links' mirrors, and those of the last seconds.
+        knows_all_mirrors: false,
+        ..link.homes.clone()
+    }
 }
 
 /// No operation is recorded. It may have ended since, and the consent to its deletions must not come from a topic.
@@ -120,11 +135,6 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
         cut_outcomes: Default::default(),
         history: Default::default(),
         is_reverting: false,
-        offsets_at_stop: None,
-        acls_as_of_ms: None,
-        kept_starts: Default::default(),
-        history_skip: None,
-        whereabouts: Default::default(),
         manager: Default::default(),
         writers: Writers { fence: FenceDecision::Needed(FenceReason::Recovered), ..Writers::default() },
         ..original.clone()
@@ -136,12 +146,13 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
     if mirror.producer.is_none() {
         mirror.former_source = None;
         mirror.adopted = None;
+        mirror.history_skip = None;
+        mirror.kept_starts = Default::default();
     }
     if let Some(deletion) = &mut mirror.source_deletion {
         deletion.is_replacement_requested = false;
         deletion.is_deleting = false;
     }
-    mirror.risks.retain(|kind, _| *kind < RiskKind::FIRST_OF_LEVEL_21);
     keep_only_a_final_stop(&mut mirror);
     // A revision orders the commands of one fleet. Another fleet needs to know only whether there was any.
     if mirror.facts.revision > 1 {

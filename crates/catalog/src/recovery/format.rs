@@ -1,11 +1,10 @@
 //! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot
-//! in format 18, so that version 0.3.0 can recover a link that sets no newer key. Only the record of a way back needs the
-//! current format, for the list of what that link leaves behind.
+//! in the current format. The records of 0.3.0 to 0.5.0 have format 18, or format 20 for a way back.
 
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{LinkRecord, RecordedMirrors, check};
+use super::{LinkRecord, RecordedMirrors, check, released};
 use crate::codec::{self, CodecError};
 
 const MAGIC: &[u8] = b"LSRR";
@@ -33,17 +32,34 @@ pub enum RecordError {
     TooManyValues,
 }
 
+/// A record as its topic holds it.
+pub struct EncodedRecord {
+    pub bytes: Vec<u8>,
+    /// The limit that the whole record would exceed. The bytes then lack its large lists.
+    pub exceeded: Option<RecordError>,
+}
+
 impl LinkRecord {
+    /// Encodes the record, and leaves its large lists out if it does not fit otherwise.
+    ///
+    /// # Errors
+    /// Fails if a reader would refuse that record too.
+    pub fn encode_to_fit(&self) -> Result<EncodedRecord, RecordError> {
+        match self.encode() {
+            Err(limit @ (RecordError::TooLarge(_) | RecordError::TooManyValues)) => {
+                Ok(EncodedRecord { bytes: self.without_lists().encode()?, exceeded: Some(limit) })
+            }
+            whole => Ok(EncodedRecord { bytes: whole?, exceeded: None }),
+        }
+    }
+
     /// # Errors
     /// Fails if a reader would refuse the record.
     pub fn encode(&self) -> Result<Vec<u8>, RecordError> {
-        check::record(self).map_err(RecordError::Damaged)?;
+        check::record(self).and_then(|()| check::newer_fields(&self.link)).map_err(RecordError::Damaged)?;
         let mut catalog = self.rest.clone();
         catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
-        let snapshot = match self.link.homes.way_back {
-            Some(_) => codec::encode_current_catalog(&catalog),
-            None => codec::encode_catalog_18(&catalog),
-        };
+        let snapshot = codec::encode_current_catalog(&catalog);
         check_snapshot(&snapshot)?;
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
@@ -52,13 +68,13 @@ impl LinkRecord {
         Ok(bytes)
     }
 
-    /// Returns true if these bytes hold a snapshot in a format that the previous release cannot read.
-    pub(crate) fn has_current_format(bytes: &[u8]) -> bool {
-        let Some([VERSION, frame @ ..]) = bytes.strip_prefix(MAGIC) else { return false };
+    /// Returns false if these bytes hold a snapshot in a format that 0.5.0 cannot read. Every version refuses other bytes.
+    pub(crate) fn is_of_release(bytes: &[u8]) -> bool {
+        let Some([VERSION, frame @ ..]) = bytes.strip_prefix(MAGIC) else { return true };
         let mut format = [0];
         let read =
             zstd::Decoder::with_buffer(frame).and_then(|mut snapshot| snapshot.read_exact(&mut format));
-        read.is_ok() && format == [codec::CATALOG_VERSION]
+        read.is_err() || format[0] <= released::FORMAT_MAX
     }
 
     /// Decodes a record from outside. The caller must check its names and configs, whose rules the catalog lacks.
@@ -83,7 +99,12 @@ impl LinkRecord {
         let [link] = Vec::from_iter(catalog.links.values())[..] else {
             return Err(damaged(format!("it has {} links", catalog.links.len())));
         };
-        let record = Self::of(&catalog, link, |_, _| true, &mut RecordedMirrors::default());
+        let mut record = Self::of(&catalog, link, |_, _| true, &mut RecordedMirrors::default());
+        if Self::is_of_release(bytes) {
+            released::select(&mut record.link);
+        } else {
+            check::newer_fields(&record.link).map_err(RecordError::Damaged)?;
+        }
         check::record(&record).map_err(RecordError::Damaged)?;
         Ok(record)
     }

@@ -1,21 +1,23 @@
 //! The record from which a new fleet rebuilds a link (ADR 31).
 //!
 //! A record is a catalog that has one link. It keeps no field that names a node, changes while the link is idle, or
-//! orders a deletion. `contents` must reset each field that is newer than the record's format.
+//! orders a deletion. It keeps every other field, also a new one.
 //!
 //! - `contents`: selects what a record holds.
 //! - `format`: encodes and decodes it.
 //! - `check`: refuses the values that no fleet writes.
+//! - `released`: limits the records of older releases to what those read.
 
 mod check;
 mod contents;
 mod format;
+mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use self::contents::{ConfigFilter, RecordedMirrors};
-pub use self::format::{ENCODED_BYTES_MAX, RecordError};
+pub use self::format::{ENCODED_BYTES_MAX, EncodedRecord, RecordError};
 use crate::acls::AclBinding;
 use crate::write_blocks::BlockState;
 use crate::{Catalog, Cluster, Link};

@@ -86,13 +86,122 @@ fn recovered(old: &Catalog) -> Catalog {
 #[test]
 fn a_recovered_way_back_knows_what_it_leaves_behind() {
     let mut old = old_fleet(&[]);
-    assert_eq!(recovery(&old, "west").level(), upgrade::OLDEST_PEER_LEVEL);
     let before =
         homes::OwnResources { topics: [("own".into(), homes::OwnTopic::Used)].into(), ..Default::default() };
     link_mut(&mut old).homes.way_back = Some(homes::WayBack::OfDeleted(Some(before)));
-    assert_eq!(recovery(&old, "west").level(), Feature::Homes.level());
     let new = recovered(&old);
     assert!(new.routes().stays_behind(&new.links[&id()], "own"));
+}
+
+#[test]
+fn a_record_waits_for_a_member_that_cannot_read_it() {
+    let action = recovery(&old_fleet(&[]), "west");
+    let refusal = founded(upgrade::OLDEST_PEER_LEVEL, &["west"]).may_propose(&action).expect_err("too new");
+    assert!(refusal.to_string().contains("upgrade it first"), "{refusal}");
+}
+
+fn own_topics(count: usize, name: impl Fn(usize) -> String) -> homes::OwnResources {
+    let topics = (0..count).map(|number| (name(number).into(), homes::OwnTopic::Used)).collect();
+    homes::OwnResources { topics, ..Default::default() }
+}
+
+/// Returns a fleet whose link has skipped history, has failed over, and knows its destination.
+fn experienced_fleet() -> Catalog {
+    let mut old = old_fleet(&[]);
+    apply_ok(&mut old, Action::FailOverMirror { mirror: key("orders") });
+    let link = link_mut(&mut old);
+    link.carried_groups.insert("shared".into());
+    let own_keys = [Link::ACL_SYNC_KEY.to_owned()].into();
+    link.following = Some(following::Following { original: LinkId("original".into()), own_keys });
+    link.homes.own = Some(own_topics(1, |_| "own".into()));
+    link.homes.closed_mirrors.insert("orders".into());
+    link.homes.acl_routes.insert(grant("orders", "User:shop"), Arc::new(["id-north".into()].into()));
+    let reader = abandoned::GroupInTopic { group: "audit".into(), topic: "orders".into() };
+    link.homes.own_readers.insert(reader, own_readers::OwnReader { producer: PRODUCER, copies: [].into() });
+    let aim = share_groups::Aim { source_topic_id: TopicId([1; 16]), offset: 3 };
+    let queue =
+        share_groups::ShareGroupRecord { aims: [(("orders".into(), 0), aim)].into(), ..Default::default() };
+    link.share_groups.insert("queue".into(), Arc::new(queue));
+    let listed = vec![access::AccessDifference::new("User:shop", "a DENY", [].into())];
+    let refused = access::DifferenceList { listed, unlisted: 0 };
+    link.record_access(access::AccessDifferences { refused, ..Default::default() }, 1);
+    let hidden =
+        risks::RiskChange::of_link(risks::RiskKind::GroupsHidden, Some(risks::ObservedRisk::new("d")));
+    link.record_risks([hidden], 1);
+    let orders = orders_mut(&mut old);
+    let at_stop = stop_offsets::StopOffset { offset: 4, metadata: String::new() };
+    orders.offsets_at_stop = Some(Arc::new([("app".to_owned(), [(0, at_stop)].into())].into()));
+    let emptied = history_skip::EmptiedPartition { diverged_at: 2, end: 9, records_end: 7 };
+    orders.history_skip =
+        Some(Arc::new(history_skip::HistorySkip { emptied: [(0, emptied)].into(), ..Default::default() }));
+    orders.kept_starts.insert(0, 1);
+    orders.acls_as_of_ms = Some(1);
+    orders.whereabouts.seen_at = Some(whereabouts::Side::Destination);
+    old
+}
+
+#[test]
+fn a_recovered_link_knows_what_the_lost_fleet_knew() {
+    let old = experienced_fleet();
+    let (before, after) = (old.links[&id()].clone(), recovered(&old).links[&id()].clone());
+    let of_link = |link: &Link| {
+        let Link { carried_groups, following, homes, share_groups, access, risks, .. } = link.clone();
+        (
+            carried_groups,
+            following,
+            homes::LinkHomes { knows_all_mirrors: false, ..homes },
+            share_groups,
+            access,
+            risks,
+        )
+    };
+    assert_eq!(of_link(&after), of_link(&before));
+    assert!(before.homes.knows_all_mirrors && !after.homes.knows_all_mirrors);
+    let of_mirror = |link: &Link| {
+        let MirrorTopic { offsets_at_stop, history_skip, kept_starts, acls_as_of_ms, whereabouts, .. } =
+            MirrorTopic::clone(&link.mirrors["orders"]);
+        (offsets_at_stop, history_skip, kept_starts, acls_as_of_ms, whereabouts)
+    };
+    assert_eq!(of_mirror(&after), of_mirror(&before));
+}
+
+#[test]
+fn lists_that_no_fleet_writes_are_refused() {
+    let forgeries: [fn(&mut Catalog); 5] = [
+        |old| link_mut(old).following.as_mut().expect("a relation").original = id(),
+        |old| {
+            link_mut(old).carried_groups =
+                (0..=link_operation::CARRIED_GROUPS_MAX).map(|n| n.to_string().into()).collect()
+        },
+        |old| link_mut(old).homes.own = Some(own_topics(homes::OWN_MAX + 1, |number| number.to_string())),
+        |old| _ = orders_mut(old).kept_starts.insert(1, 0),
+        |old| {
+            Arc::make_mut(orders_mut(old).history_skip.as_mut().expect("a skip"))
+                .emptied
+                .values_mut()
+                .for_each(|emptied| emptied.end = 0)
+        },
+    ];
+    for (number, forge) in forgeries.into_iter().enumerate() {
+        let mut old = experienced_fleet();
+        forge(&mut old);
+        let read = LinkRecord::decode(&wrapped(&codec::encode_catalog(&old)));
+        assert!(matches!(read, Err(RecordError::Damaged(_))), "forgery {number}");
+    }
+}
+
+#[test]
+fn only_a_record_beyond_its_limit_leaves_the_large_lists_out() {
+    let mut old = experienced_fleet();
+    assert_eq!(record(&old).encode_to_fit().expect("valid").exceeded, None);
+    let random_name = |number| {
+        (0..7).map(|part| format!("{:x}", u128::from_be_bytes(random_id((number, part)).0))).collect()
+    };
+    link_mut(&mut old).homes.own = Some(own_topics(70_000, random_name));
+    let encoded = record(&old).encode_to_fit().expect("the rest fits");
+    assert_eq!(encoded.exceeded, Some(RecordError::TooLarge(ENCODED_BYTES_MAX)));
+    let read = LinkRecord::decode(&encoded.bytes).expect("readable");
+    assert!(read.link().homes.own.is_none() && read.link().mirrors["orders"].history_skip.is_some());
 }
 
 #[test]

@@ -297,8 +297,8 @@ table! {
         "Run 'lockstep link update LINK --config repartition.purge.sync.enable=true', and grant Lockstep DELETE on \
          the mirror topic.";
     RecoveryRecordNotWritten(Warning, None) in RecoveryRecordNotWritten:
-        "The link cannot write its recovery record at the destination. Mirroring goes on.",
-        "If all nodes are lost, a new node finds no record of the link, or an outdated one.",
+        "The link cannot write its whole recovery record at the destination. Mirroring goes on.",
+        "If all nodes are lost, a new node finds no record of the link, or an outdated or incomplete one.",
         "Remove the cause that the message names, for the topics with the prefix __lockstep-recovery-. To do \
          without the record, run 'lockstep link update LINK --config recovery.record.enable=false'.";
     NotChecked(Warning, Incomplete) in NotChecked:

@@ -263,9 +263,8 @@ impl World {
                         Some(*site) != follows && self.judge.arrivals.contains(&(stream, place.0, *site))
                     };
                     // A round trip leaves the standby as closed as it was.
-                    let is_back_home = made.is_from_abroad
-                        && self.edges == [Edge(stream.0, place.0, Kind::Plain)]
-                        && self.former_fleet.is_none();
+                    let is_back_home =
+                        made.is_from_abroad && self.edges == [Edge(stream.0, place.0, Kind::Plain)];
                     let is_kept = made.sites.contains(&place.0) || self.sites.iter().any(has_moved_on);
                     if is_back_home || !is_kept {
                         return Err(Fault::WritableMirror(acl.to_string(), place.clone()));

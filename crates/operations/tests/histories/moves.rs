@@ -118,31 +118,41 @@ impl World {
 
     pub fn recover(&mut self, id: &LinkId) -> Played {
         self.before_failover(id)?;
-        let link = self.link(id);
-        let record = LinkRecord::of(&self.fleet.catalog, &link, |_, _| true, &mut RecordedMirrors::default());
-        let cluster = self.fleet.catalog.clusters[&link.destination].clone();
-        let takeover = Takeover { generation: link.ownership.generation + 1, at_ms: self.now_ms };
-        let ownership = LinkOwnership { generation: takeover.generation, taken: None };
-        self.apply(Action::RecordTakeover { link: id.clone(), takeover })?;
-        // Nobody recovers the former fleet's other link, so the operators look after the copies that it has made.
-        if self.fleet.catalog.links.len() > 1 {
-            for made in self.judge.rules.values_mut() {
-                made.sites.insert(source(&link));
-            }
-        }
-        // The recovery record has no list of the destination's own groups.
-        let seated = self.seats.keys().map(|(group, _)| *group);
-        self.judge.newcomers.extend(seated.filter(|group| matches!(group.1, Reader::Visitor(_))));
         self.former_fleet = Some(std::mem::take::<Fleet>(&mut self.fleet));
         self.start_fleet(&[])?;
-        let (name, cluster_id) = (cluster.name.clone(), cluster.cluster_id.clone());
-        self.apply(Action::CreateCluster { name, cluster_id, configs: Default::default() })?;
-        self.apply(Action::RecoverLink {
-            link: LinkName { name: link.name.clone(), destination: link.destination.clone() },
-            record: record.encode().expect("a small record"),
-            ownership,
-        })?;
+        self.take_over(id)?;
         self.begin_outage(id)
+    }
+
+    /// Rebuilds a link of the former fleet from its record.
+    fn take_over(&mut self, id: &LinkId) -> Played {
+        let former = &mut self.former_fleet.as_mut().expect("a former fleet").catalog;
+        let link = former.links[id].clone();
+        let record = LinkRecord::of(former, &link, |_, _| true, &mut RecordedMirrors::default());
+        let cluster = former.clusters[&link.destination].clone();
+        let takeover = Takeover { generation: link.ownership.generation + 1, at_ms: self.now_ms };
+        let ownership = LinkOwnership { generation: takeover.generation, taken: None };
+        let action = Action::RecordTakeover { link: id.clone(), takeover };
+        former.apply(Command { at_ms: self.now_ms, action }).expect("the first takeover");
+        if !self.fleet.catalog.clusters.contains_key(&cluster.name) {
+            let (name, cluster_id) = (cluster.name.clone(), cluster.cluster_id.clone());
+            self.apply(Action::CreateCluster { name, cluster_id, configs: Default::default() })?;
+        }
+        let record = record.encode().expect("a small record");
+        self.apply(Action::RecoverLink { link: LinkName::of(&link), record, ownership })
+    }
+
+    /// A failback asks for the former fleet's opposite link, whose record is in the cluster that has returned.
+    fn recover_opposite_links(&mut self) -> Played {
+        let former = self.former_fleet.iter().flat_map(|former| former.catalog.links.values());
+        for id in Vec::from_iter(former.filter(|link| !link.is_taken()).map(|link| link.id.clone())) {
+            self.take_over(&id)?;
+            let expected = self.link(&id).configs.clone();
+            let mut configs = expected.clone();
+            configs.remove(Link::PAUSED_KEY);
+            self.apply(Action::AlterLinkConfigs { link: id, expected, configs })?;
+        }
+        Ok(())
     }
 
     /// Returns the command that accepts a new cluster in the place of the one that is down, if the catalog allows that.
@@ -187,6 +197,7 @@ impl World {
         let have_moved = matches!(self.phase, Phase::Outage(..)) && link.prefix().is_empty();
         self.phase = Phase::Normal;
         self.delete_acl(destination(&link), &tester());
+        self.recover_opposite_links()?;
         let is_rebuilt = self[source(&link)].topics.is_empty();
         let decided = if have_moved { self.plan_failback(&link) } else { self.plan_revert(&link) };
         let request = self.accept(&link, decided)?;

@@ -121,10 +121,9 @@ impl World {
                     && !self.is_denied(rule)
             }
             Event::Revoke(rule) => self.judge.rules.contains_key(&rule) && self.may_change(rule),
-            Event::SelectLate => !self.selects_late && self.former_fleet.is_none(),
-            Event::ToggleNew => self.former_fleet.is_none(),
+            Event::SelectLate => !self.selects_late,
             Event::Copy(via) | Event::SyncAcls(via, _) | Event::SyncOffsets(via, _) => runs(via),
-            Event::Settle | Event::Restart | Event::Weeks | Event::SkipHistory => true,
+            Event::Settle | Event::Restart | Event::Weeks | Event::SkipHistory | Event::ToggleNew => true,
             Event::Trial(via, mishap) => may_stop(via, &|link| self.may_strike(via, link, mishap)),
             Event::Drill(via, _) => may_stop(via, &|_| true),
             Event::Failover(via) => may_stop(via, &|link| self.can_reverse(link) || syncs_back(link)),

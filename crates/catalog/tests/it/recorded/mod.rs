@@ -5,6 +5,7 @@ mod commands;
 mod commands_20;
 mod commands_21;
 mod commands_22;
+mod recovery;
 mod snapshots;
 mod values;
 mod values_16;
@@ -13,9 +14,6 @@ mod values_18;
 mod values_19;
 mod values_20;
 
-use std::sync::Arc;
-
-use catalog::recovery::LinkRecord;
 use catalog::{CommandError, Outcome, codec};
 
 fn parse_hex(line: &str) -> Vec<u8> {
@@ -29,26 +27,15 @@ fn read_lines(file: &str) -> Vec<Vec<u8>> {
     text.lines().map(parse_hex).collect()
 }
 
-fn recovery_records() -> [LinkRecord; 2] {
-    [values_18::recovery_record(), values_20::recovery_record()]
-}
-
-/// Tests compare a record's snapshot, because another version of zstd may compress it differently.
-fn snapshot(record: &[u8]) -> Vec<u8> {
-    let frame = record.strip_prefix(b"LSRR\x01").expect("version 1");
-    zstd::decode_all(frame).expect("a zstd frame")
-}
-
 /// A failure prints the lines that a release must append.
 #[test]
 fn every_value_has_a_recorded_line() {
     let snapshots = snapshots::FORMATS.map(|format| codec::encode_catalog(&snapshots::value_of(format)));
-    let files: [(&str, Vec<Vec<u8>>); 5] = [
+    let files: [(&str, Vec<Vec<u8>>); 4] = [
         ("snapshots.txt", snapshots.collect()),
         ("commands_20.txt", commands_20::actions().iter().map(codec::encode).collect()),
         ("commands_21.txt", commands_21::actions().iter().map(codec::encode).collect()),
         ("commands_22.txt", commands_22::actions().iter().map(codec::encode).collect()),
-        ("recovery.txt", recovery_records().iter().map(|record| record.encode().expect("valid")).collect()),
     ];
     let mut missing = Vec::new();
     for (file, values) in files {
@@ -67,32 +54,4 @@ fn encoding_of_every_command_result_is_unchanged() {
     for (bytes, result) in recorded.iter().zip(values::results()) {
         assert_eq!(codec::decode::<Result<Outcome, CommandError>>(bytes).expect("readable"), result);
     }
-}
-
-#[test]
-fn a_recovery_record_of_version_1_stays_readable() {
-    let records: Vec<_> =
-        read_lines("recovery.txt").iter().map(|bytes| LinkRecord::decode(bytes).expect("readable")).collect();
-    assert_eq!(records, recovery_records());
-}
-
-#[test]
-fn a_recovery_record_is_written_as_the_release_wrote_it() {
-    let recorded = snapshot(&read_lines("recovery.txt")[0]);
-    assert_eq!(recorded[0], 18);
-    assert_eq!(snapshot(&values_18::recovery_record().encode().expect("valid")), recorded);
-    // Version 0.4.0 leaves out all that format 19 has added.
-    let newer = values_18::recovery_record_of(&values_19::catalog());
-    assert_eq!(snapshot(&newer.encode().expect("valid")), recorded);
-    // Version 0.5.0 leaves out all that format 20 has added, unless the link is a way back.
-    let mut catalog = values_20::catalog();
-    Arc::make_mut(catalog.links.values_mut().next().expect("a link")).homes.way_back = None;
-    assert_eq!(snapshot(&values_18::recovery_record_of(&catalog).encode().expect("valid")), recorded);
-}
-
-#[test]
-fn the_recovery_record_of_a_way_back_is_written_as_the_release_wrote_it() {
-    let recorded = snapshot(&read_lines("recovery.txt")[1]);
-    assert_eq!(recorded[0], 20);
-    assert_eq!(snapshot(&values_20::recovery_record().encode().expect("valid")), recorded);
 }

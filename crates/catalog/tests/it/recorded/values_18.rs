@@ -16,7 +16,6 @@ use catalog::ownership::{LinkOwnership, Takeover};
 use catalog::positions::Fingerprint;
 use catalog::preparation::{Preparation, PreparationPhase, UnpreparedPartition};
 use catalog::read_only::{DeniedWriter, Deny, DenyState};
-use catalog::recovery::{LinkRecord, RecordedMirrors};
 use catalog::risks::{ObservedRisk, RecordedRisk, RiskKind};
 use catalog::schema_scope::{ContextIds, SchemaScope};
 use catalog::unfinished::{Owed, OwedConfig, OwedOffset, Unfinished, UnfinishedStop, UnfinishedStops};
@@ -44,17 +43,6 @@ pub fn catalog() -> Catalog {
     });
     catalog.read_only.insert("id-west".into(), Arc::new(denies.collect()));
     catalog
-}
-
-pub fn recovery_record() -> LinkRecord {
-    recovery_record_of(&catalog())
-}
-
-pub fn recovery_record_of(catalog: &Catalog) -> LinkRecord {
-    let mut link = Link::clone(catalog.links.values().next().expect("a link"));
-    // A reader refuses a mirror without partitions.
-    link.mirrors.retain(|_, mirror| !mirror.partitions.is_empty());
-    LinkRecord::of(catalog, &link, |_, _| true, &mut RecordedMirrors::default())
 }
 
 fn extend_link(link: &mut Link) {

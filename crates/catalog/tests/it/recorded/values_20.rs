@@ -15,13 +15,12 @@ use catalog::history_skip::{EmptiedPartition, HistorySkip};
 use catalog::homes::{LinkHomes, OwnAcl, OwnResources, OwnTopic, WayBack};
 use catalog::link_operation::TopicFailback;
 use catalog::own_readers::OwnReader;
-use catalog::recovery::LinkRecord;
 use catalog::risks::{ObservedRisk, RecordedRisk, RiskKind};
 use catalog::share_groups::{Aim, ConfigHistory, ShareGroupRecord};
 use catalog::whereabouts::{Side, Whereabouts};
 use catalog::{Catalog, Link, LinkId, MirrorTopic, ProducerIdentity, TopicId};
 
-use super::{values_18, values_19};
+use super::values_19;
 
 pub const RISK_KINDS: [RiskKind; 3] =
     [RiskKind::AccessLost, RiskKind::MirrorWritable, RiskKind::ShareGroupRepeats];
@@ -40,11 +39,6 @@ pub fn catalog() -> Catalog {
         link.homes = LinkHomes { own, way_back, ..LinkHomes::default() };
     }
     catalog
-}
-
-/// The catalog's first link is the way back of the link `n0`.
-pub fn recovery_record() -> LinkRecord {
-    values_18::recovery_record_of(&catalog())
 }
 
 fn extend_link(link: &mut Link) {

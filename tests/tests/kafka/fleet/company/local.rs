@@ -38,18 +38,9 @@ impl Explanations {
         self.granted[site].iter().any(covers)
             || (CHANGING_GRANTS.iter().any(covers) && self.plans.iter().any(|text| right.is_named_in(text)))
     }
-
-    fn name_all(&self, words: &[&str]) -> bool {
-        self.plans.iter().any(|text| words.iter().all(|word| text.contains(word)))
-    }
 }
 
 impl Company {
-    /// A recovered link does not know what west had before the clients came, so a way back carries what a plan has named.
-    fn may_carry(&self, words: &[&str]) -> bool {
-        self.old_fleet.is_some() && self.explanations.name_all(words)
-    }
-
     /// Reports the rights that a cluster's own users have lost.
     pub fn locked_out(&self) -> Result<Vec<String>> {
         let mut findings = Vec::new();
@@ -62,12 +53,7 @@ impl Company {
                 WEST => Right { user: ADMIN, operation: "ALTER", resource: CLUSTER },
                 _ => Right { user: AUDITOR, operation: "READ", resource: ARCHIVE },
             };
-            if other.user == ADMIN || !self.may_carry(&["DENY", AUDITOR]) {
-                needed.insert(other);
-            }
-            if !self.past.excludes_local_topics && self.may_carry(&[LOCAL_TOPIC]) {
-                needed.remove(&Right { user, operation: "WRITE", resource: LOCAL_TOPIC });
-            }
+            needed.insert(other);
             let site = &self.sites[index];
             let found = access::rights(site, &[user, other.user], &[topics, &[ARCHIVE]].concat())?;
             let lost = needed.difference(&found);
@@ -107,7 +93,7 @@ impl Company {
     /// Reports west's own topics and ACLs that have reached east or left west. `east` is that cluster's view.
     pub fn carried_away(&self, east: &View) -> Result<Vec<String>> {
         let mut findings = Vec::new();
-        if east.contains_key(LOCAL_TOPIC) && !self.may_carry(&[LOCAL_TOPIC]) {
+        if east.contains_key(LOCAL_TOPIC) {
             findings.push(format!("west's own {LOCAL_TOPIC} has reached east"));
         }
         if self.past.authorizers[WEST] == Authorizer::WithoutAcls {
@@ -115,8 +101,7 @@ impl Company {
         }
         let (in_east, in_west) = (self.sites[EAST].acls()?, self.sites[WEST].acls()?);
         for acl in WEST_GRANTS.into_iter().flat_map(acls_of) {
-            let words = Vec::from_iter(acl.split(' '));
-            if in_east.contains(&acl) && !self.may_carry(&[words[0], words[1], words[5]]) {
+            if in_east.contains(&acl) {
                 findings.push(format!("west's own '{acl}' has reached east"));
             }
             if !in_west.contains(&acl) {
