@@ -88,7 +88,7 @@ enum Command {
     Deploy(deploy::Command),
     /// Build the archive and the Debian package, check them outside the checkout, and write them to target/dist
     Dist(dist::Arguments),
-    /// Write the description of the API to target/reports, and compare it with that of each release
+    /// Write the description of the API to target/reports, and compare it with that of the previous release
     Openapi(openapi::Arguments),
     /// Run every test, and repeat those on real Kafka in all variants with new seeds. The log goes to target/reports
     Nightly {
@@ -98,9 +98,6 @@ enum Command {
         /// How often the kill test kills the node. A normal run has 20 kills
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         kills: u32,
-        /// A released commit from which the upgrade tests start (repeatable)
-        #[arg(long, value_name = "COMMIT", default_values = released::COMMITS)]
-        older: Vec<String>,
         /// Run only these modules, such as fleet_gaps [default: all modules, and the other nightly checks]
         modules: Vec<String>,
     },
@@ -124,7 +121,7 @@ fn main() -> ExitCode {
         Command::Deploy(command) => deploy::run(command),
         Command::Dist(arguments) => dist::run(&arguments),
         Command::Openapi(arguments) => openapi::run(&arguments),
-        Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),
+        Command::Nightly { minutes, kills, modules } => nightly::run(minutes, kills, &modules),
     };
     xtask::exit_code(outcome)
 }

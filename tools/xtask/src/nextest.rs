@@ -45,7 +45,7 @@ pub struct Run<'a> {
     pub profile: Profile,
     pub lockstep: &'a Path,
     pub seed: u64,
-    /// The [`released::binaries`] from which the upgrade tests start. Without them, those tests are left out.
+    /// The [`released::binary`] from which the upgrade tests start. Without them, those tests are left out.
     pub released: Option<OsString>,
 }
 

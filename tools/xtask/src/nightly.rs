@@ -24,15 +24,15 @@ use crate::suite::Tier;
 use crate::{checkouts, company, deploy, exec, fresh_seed, mutants, parts, released, setup, sim};
 
 /// Runs `modules` on the test build, or everything on the release build if `modules` is empty.
-pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Result<()> {
+pub fn run(minutes: u64, kills: u32, modules: &[String]) -> Result<()> {
     let is_whole = modules.is_empty();
     nextest::check_modules(modules)?;
     setup::require(if is_whole { Tier::Nightly } else { Tier::Kafka })?;
     setup::download_kafka()?;
     let profile = Profile::Optimised;
     let lockstep = &if is_whole { build::release_lockstep() } else { build::for_kafka(profile) }?;
-    let upgrades = is_whole || released::are_needed_by(modules);
-    let released = upgrades.then(|| released::binaries(older)).transpose()?;
+    let upgrades = is_whole || released::is_needed_by(modules);
+    let released = upgrades.then(released::binary).transpose()?;
     let path = reports::folder()?.join(format!("nightly-{}.log", utc("%Y%m%dT%H%MZ")?));
     let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
     let append = |line: &str| writeln!(&log, "{line}").context("write the log");

@@ -1,10 +1,10 @@
-//! `cargo xtask openapi`: compares the API's description with that of each release, using oasdiff.
+//! `cargo xtask openapi`: compares the API's description with that of the previous release, using oasdiff.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use harness::kafka::artifacts::kafka_home;
 use harness::kafka::kfake;
 use harness::support::ports::PortLease;
@@ -16,7 +16,7 @@ use crate::build::built_binary;
 use crate::dist::{TemporaryDirectory, files_in, write_file};
 use crate::{exec, reports};
 
-/// This folder holds the released descriptions. Its README explains the other files.
+/// This folder holds the description of the previous release. Its README explains the other files.
 pub const RELEASED: &str = "tests/openapi";
 const OASDIFF: &str = "oasdiff@v1.39.0";
 /// This limit covers a node's start on a busy machine.
@@ -37,17 +37,16 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     check(&built_binary("debug", "lockstep")?)
 }
 
-/// Writes the description of `binary` to `target/reports`, and fails if it is incompatible with a release.
+/// Writes the description of `binary` to `target/reports`, and fails if it is incompatible with the release.
 pub fn check(binary: &Path) -> Result<()> {
     let scratch = TemporaryDirectory::new("openapi")?;
     let mut description = describe(binary, scratch.path())?;
     let current = reports::folder()?.join("openapi.json");
     write_file(&current, &format!("{description:#}\n"))?;
-    for release in releases()? {
-        let (passed, output) = compare(&release, &current)?;
-        ensure!(passed, "the API fails the comparison with {}:\n{output}", release.display());
-        eprintln!("the API is compatible with {}", release.display());
-    }
+    let release = release()?;
+    let (passed, output) = compare(&release, &current)?;
+    ensure!(passed, "the API fails the comparison with {}:\n{output}", release.display());
+    eprintln!("the API is compatible with {}", release.display());
 
     // The same comparison must notice a missing field.
     let fields =
@@ -60,13 +59,13 @@ pub fn check(binary: &Path) -> Result<()> {
     Ok(())
 }
 
-fn releases() -> Result<Vec<PathBuf>> {
+fn release() -> Result<PathBuf> {
     let folder = workspace_root().join(RELEASED);
-    Ok(files_in(&folder)?
-        .iter()
-        .filter(|name| name.ends_with(".json"))
-        .map(|name| folder.join(name))
-        .collect())
+    let descriptions = Vec::from_iter(files_in(&folder)?.into_iter().filter(|name| name.ends_with(".json")));
+    let [name] = &descriptions[..] else {
+        bail!("{RELEASED} must hold one description, that of the previous release. It has {descriptions:?}");
+    };
+    Ok(folder.join(name))
 }
 
 /// Starts a node on loopback, and returns the description that it serves.
@@ -108,15 +107,4 @@ fn oasdiff() -> Result<PathBuf> {
         )?;
     }
     Ok(program)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_release_has_a_description() {
-        // A release adds its description before its commit is known.
-        assert!(releases().unwrap().len() >= crate::released::COMMITS.len());
-    }
 }

@@ -68,7 +68,7 @@ pub fn all() -> Result<Vec<Part>> {
         Part { name: "crates", steps: vec![Step::LongCrateTests(Librdkafka), Step::BrokerTests] },
         Part { name: "build-optimised", steps: vec![Step::OptimisedBinaries] },
         Part { name: "budgets", steps: vec![Step::RequestBudgets] },
-        Part { name: "build-released", steps: vec![Step::ReleasedBinaries] },
+        Part { name: "build-released", steps: vec![Step::ReleasedBinary] },
     ];
     let all_modules = modules::list()?;
     for (name, _) in END_TO_END_PARTS {

@@ -1,68 +1,48 @@
-//! Builds the released versions, from which the upgrade tests start.
+//! Builds the previous release, from which the upgrade tests start.
 
-use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use harness::support::scenario::all_variants;
 use harness::workspace_root;
 
 use crate::{checkouts, exec, nextest};
 
-/// The commits of all releases, oldest first.
-pub const COMMITS: [&str; 6] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233", "f249422d"];
-/// The previous release, from which the package and the pods are upgraded.
-const PREVIOUS: &str = COMMITS[COMMITS.len() - 1];
-/// The releases that the upgrade tests need unless they run all variants. They open the data of the oldest release,
-/// try 0.3.0 as a member that this build does not run beside, and upgrade running fleets of 0.4.0 and the previous release.
-const USUAL_COMMITS: [&str; 4] = [COMMITS[0], "fffe1ffb", "e34b0233", PREVIOUS];
+/// The commit of the previous release. The crates' tests open the recorded data of all earlier ones.
+pub const PREVIOUS: &str = "f249422d";
 /// The module of the upgrade tests.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
-/// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.
+/// Names the released binary for the tests. If it is already set, xtask builds nothing.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 
-pub fn are_needed_by(modules: &[String]) -> bool {
-    !commits_for(modules).is_empty()
+pub fn is_needed_by(modules: &[String]) -> bool {
+    modules
+        .iter()
+        .any(|module| nextest::short_name(module) == UPGRADE_MODULE || nextest::needs_sandbox(module))
 }
 
-/// Returns the commits from which the upgrade tests start.
-pub fn for_upgrades() -> &'static [&'static str] {
-    if all_variants() { &COMMITS } else { &USUAL_COMMITS }
+/// Returns the released binary if these modules need it.
+pub fn binary_for(modules: &[String]) -> Result<Option<PathBuf>> {
+    is_needed_by(modules).then(binary).transpose()
 }
 
-fn commits_for(modules: &[String]) -> &'static [&'static str] {
-    if modules.iter().any(|module| nextest::short_name(module) == UPGRADE_MODULE) {
-        for_upgrades()
-    } else if modules.iter().any(|module| nextest::needs_sandbox(module)) {
-        &[PREVIOUS]
-    } else {
-        &[]
-    }
-}
-
-/// Returns the value of [`BINARY_VARIABLE`] for these modules, if they need one.
-pub fn binaries_for(modules: &[String]) -> Result<Option<OsString>> {
-    are_needed_by(modules).then(|| binaries(commits_for(modules))).transpose()
-}
-
-/// Names the builds from which the full check upgrades.
+/// Names the build from which the full check upgrades.
 pub fn describe() -> String {
-    std::env::var_os(BINARY_VARIABLE)
-        .map_or_else(|| for_upgrades().join(" "), |paths| paths.display().to_string())
+    std::env::var_os(BINARY_VARIABLE).map_or_else(|| PREVIOUS.to_owned(), |path| path.display().to_string())
 }
 
-/// Returns the value of [`BINARY_VARIABLE`] for these revisions.
-pub fn binaries(revisions: &[impl AsRef<str>]) -> Result<OsString> {
-    if let Some(binaries) = std::env::var_os(BINARY_VARIABLE) {
-        eprintln!("{BINARY_VARIABLE} is set: upgrading only from {}", binaries.display());
-        return Ok(binaries);
+/// Returns the value of [`BINARY_VARIABLE`].
+pub fn binary() -> Result<PathBuf> {
+    match std::env::var_os(BINARY_VARIABLE) {
+        Some(binary) => {
+            eprintln!("{BINARY_VARIABLE} is set: upgrading from {}", binary.display());
+            Ok(binary.into())
+        }
+        None => build(PREVIOUS),
     }
-    let binaries = revisions.iter().map(|revision| binary(revision.as_ref())).collect::<Result<Vec<_>>>()?;
-    std::env::join_paths(binaries).with_context(|| format!("cannot list the binaries in {BINARY_VARIABLE}"))
 }
 
-/// Returns the folder that keeps the binaries. It is outside the checkout, so it outlives `cargo clean` and serves
+/// Returns the folder that keeps the binary. It is outside the checkout, so it outlives `cargo clean` and serves
 /// every clone.
 fn cache_folder() -> Result<PathBuf> {
     let chosen = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
@@ -72,9 +52,8 @@ fn cache_folder() -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// Returns the `lockstep` binary of `revision`. All revisions share one target folder, so that they share the
-/// builds of their dependencies. Each binary is kept under the hash of its commit.
-fn binary(revision: &str) -> Result<PathBuf> {
+/// Returns the `lockstep` binary of `revision`, which is kept under the hash of its commit.
+fn build(revision: &str) -> Result<PathBuf> {
     let commit =
         checkouts::git(&workspace_root(), &["rev-parse", "--verify", &format!("{revision}^{{commit}}")])
             .with_context(|| {

@@ -159,7 +159,7 @@ impl Runner {
             Step::ReleaseArchive => left_out = dist::write_release()?,
             // The step consists of its build.
             Step::OptimisedBinaries => {}
-            Step::ReleasedBinaries => drop(released::binaries(released::for_upgrades())?),
+            Step::ReleasedBinary => drop(released::binary()?),
             Step::Simulation { arguments, .. } => sim::run_limited(&profile(step).binary("sim")?, arguments)?,
             Step::EveryFeature => self.run_end_to_end(step, Tests::Features)?,
             Step::Modules { modules, .. } => {
@@ -206,7 +206,7 @@ impl Runner {
         let profile = profile(step);
         let lockstep = &profile.binary("lockstep")?;
         let released =
-            if let Tests::Modules(modules) = tests { released::binaries_for(modules)? } else { None };
+            if let Tests::Modules(modules) = tests { released::binary_for(modules)? } else { None };
         Run { tests, profile, lockstep, seed: self.seed, released }.command(passed)
     }
 }

@@ -54,7 +54,7 @@ pub enum Step {
     ApiCompatibility,
     ReleaseArchive,
     OptimisedBinaries,
-    ReleasedBinaries,
+    ReleasedBinary,
     Simulation {
         build: Build,
         arguments: String,
@@ -87,10 +87,10 @@ impl Step {
             Step::DeployFiles => "deploy files".into(),
             Step::ReleaseArchive => "release packages".into(),
             Step::OptimisedBinaries => "optimised binaries".into(),
-            Step::ReleasedBinaries => format!("binaries of {}", released::describe()),
+            Step::ReleasedBinary => format!("binary of {}", released::describe()),
             Step::Simulation { arguments, .. } => format!("sim {arguments}"),
             Step::EveryFeature => format!("every feature, {}", test_settings(seed)),
-            Step::Modules { part, modules } if released::are_needed_by(modules) => {
+            Step::Modules { part, modules } if released::is_needed_by(modules) => {
                 format!("{part} from {}, {}", released::describe(), test_settings(seed))
             }
             Step::Modules { part, .. } => format!("{part}, {}", test_settings(seed)),
@@ -106,7 +106,7 @@ impl Step {
             | Step::OtherLinters
             | Step::LinterSamples
             | Step::ReleaseArchive
-            | Step::ReleasedBinaries => None,
+            | Step::ReleasedBinary => None,
             Step::ToolTests(features)
             | Step::QuickCrateTests(features)
             | Step::LongCrateTests(features)
@@ -135,7 +135,7 @@ impl Step {
             | Step::RequestBudgets
             | Step::ReleaseArchive
             | Step::OptimisedBinaries
-            | Step::ReleasedBinaries
+            | Step::ReleasedBinary
             | Step::Simulation { build: Build::Optimised, .. }
             | Step::Modules { .. } => None,
         }

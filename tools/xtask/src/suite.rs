@@ -147,7 +147,7 @@ pub fn run_kafka_modules(names: &[String], seed: Option<u64>, profile: Profile) 
     setup::require(if names.is_empty() { Tier::Full } else { Tier::Kafka })?;
     setup::download_kafka()?;
     let lockstep = &build::for_kafka(profile)?;
-    let released = released::binaries_for(names)?;
+    let released = released::binary_for(names)?;
     let run =
         Run { tests: Tests::Modules(names), profile, lockstep, seed: seed.unwrap_or(FIXED_SEED), released };
     let outcome = exec::run(&mut run.command(&[])?);

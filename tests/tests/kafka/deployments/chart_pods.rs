@@ -30,7 +30,7 @@ const CREATE_SECRETS: &str = "
     kubectl create secret generic lockstep-apply-key --from-file key=admin.key";
 
 #[test]
-#[ignore = "needs root and the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs root and the released binary in LOCKSTEP_OLDER_BIN"]
 fn three_pods_mirror_through_an_upgrade_and_replacements() {
     Scenario::share("chart-pods", |scenario| {
         gather_files(scenario.directory())?;

@@ -52,7 +52,7 @@ fn three_new_machines_form_one_fleet_and_survive_restarts() {
 }
 
 #[test]
-#[ignore = "needs root, the package in LOCKSTEP_PACKAGE and the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs root, the package in LOCKSTEP_PACKAGE and the released binary in LOCKSTEP_OLDER_BIN"]
 fn an_upgrade_keeps_the_settings() {
     with_machines("package-upgrade", |scenario, machines| {
         let [first, second, third] = machines;

@@ -119,15 +119,10 @@ fn wait_for_fleet(upgraded: usize, owned_min: u64, cli: impl Fn(&str) -> Result<
 
 /// Writes the binary, the licence and the folder `deploy` of the release into `folder`.
 fn unpack_release(folder: &Path) -> Result<()> {
-    let binaries = std::env::var_os("LOCKSTEP_OLDER_BIN").context("LOCKSTEP_OLDER_BIN is not set")?;
-    let is_release = |binary: &Path| {
-        stdout(Command::new(binary).arg("--version")).is_ok_and(|line| line.contains(RELEASED))
-    };
-    let binary = std::env::split_paths(&binaries).find(|binary| is_release(binary));
-    copy_stripped(
-        &binary.with_context(|| format!("LOCKSTEP_OLDER_BIN lists no binary of {RELEASED}"))?,
-        folder,
-    )?;
+    let binary = std::env::var_os("LOCKSTEP_OLDER_BIN").context("LOCKSTEP_OLDER_BIN is not set")?;
+    let version = stdout(Command::new(&binary).arg("--version"))?;
+    ensure!(version.contains(RELEASED), "LOCKSTEP_OLDER_BIN names {version} instead of {RELEASED}");
+    copy_stripped(Path::new(&binary), folder)?;
     let unpack = format!(r#"git archive {RELEASED_COMMIT} LICENSE deploy | tar -x -C "$0""#);
     stdout(Command::new("sh").args(["-c", &unpack]).arg(folder).current_dir(workspace_root())).map(drop)
 }

@@ -4,13 +4,13 @@ use anyhow::ensure;
 use tests::lockstep::node::find_binary;
 use tests::wait_until;
 
-use super::{LIMIT, from_peer_releases};
+use super::{LIMIT, from_release};
 use crate::fleet::fleet_founding::{lose_volume, prepare, replace_first, start_waiting, wait_for_one_fleet};
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn an_empty_node_creates_no_fleet_beside_released_peers() {
-    from_peer_releases("released-peers", |scenario, release| {
+    from_release("released-peers", |scenario, release| {
         let mut nodes = prepare(scenario.directory(), 1)?;
         start_waiting(&mut nodes[0], "cannot reach a node")?;
         nodes.iter_mut().for_each(|node| node.replace_binary(release.binary.clone()));

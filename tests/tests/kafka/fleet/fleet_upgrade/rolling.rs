@@ -1,4 +1,4 @@
-//! Upgrades a fleet of 0.4.0 or a later release node by node without stopping a mirror. During the upgrade, nodes of both
+//! Upgrades a fleet of the release node by node without stopping a mirror. During the upgrade, nodes of both
 //! builds own partitions and take part in Raft elections.
 
 use std::path::Path;
@@ -7,19 +7,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tests::lockstep::fault_setup::TOPIC;
 use tests::lockstep::fleet::fixture::{FleetFixture, THREE_NODES};
+use tests::lockstep::link_fixture::LINK;
 use tests::lockstep::node::find_binary;
 use tests::wait_until;
 
-use super::from_peer_releases;
+use super::from_release;
 
 /// The target is one second, which the benchmark measures. In this test, many processes share two cores.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 const LISTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn rolling_upgrade_keeps_mirroring() {
-    from_peer_releases("fleet-upgrade", |scenario, release| {
+    from_release("fleet-upgrade", |scenario, release| {
         let newer = find_binary()?;
         let mut fixture = FleetFixture::start_binary(scenario, THREE_NODES, release.binary.clone())?;
         for name in fixture.fleet.names() {
@@ -35,7 +36,7 @@ fn rolling_upgrade_keeps_mirroring() {
         operate(&mut fixture)?;
         let quiet = fixture.compare()?;
         release.check_fleet_level(quiet.fleet.any()?, scenario.directory())?;
-        release.check_failover(quiet.fleet.any()?, TOPIC)?;
+        quiet.fleet.any()?.cli(&["mirror", "failover", TOPIC, "--link", LINK, "--yes", "--wait"])?;
         quiet.fleet.shut_down()
     });
 }

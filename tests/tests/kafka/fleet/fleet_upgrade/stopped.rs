@@ -7,16 +7,14 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::secured::SecuredKafka;
-use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, WEST};
-use tests::lockstep::mirror::create_link;
 use tests::lockstep::node::Node;
 use tests::support::scenario::Scenario;
 use tests::verify::stopped;
 use tests::wait_until;
 
 use super::fixture::Fixture;
-use super::{FIRST_LEVEL, LIMIT, Release, from_releases_since, level_18, start_upgraded, stop};
+use super::{LIMIT, Release, from_release, secured_link, start_upgraded, stop};
 
 /// Each topic is named after the status of its mirror.
 const TOPICS: [&str; 3] = ["active", "paused", "stopped"];
@@ -24,20 +22,16 @@ const TOPICS: [&str; 3] = ["active", "paused", "stopped"];
 const SNAPSHOT_ENTRIES: u32 = 5_200;
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_stopped_fleet_of_a_release_replays_its_log() {
-    from_releases_since(FIRST_LEVEL, "stopped-upgrade", |scenario, release| {
-        check_upgrade(scenario, release, 3, |_| Ok(()))
-    });
+    from_release("stopped-upgrade", |scenario, release| check_upgrade(scenario, release, 3, |_| Ok(())));
 }
 
 /// One node is enough to write a snapshot, and fills its log faster than three.
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_snapshot_of_a_release_opens() {
-    from_releases_since(FIRST_LEVEL, "snapshot-upgrade", |scenario, release| {
-        check_upgrade(scenario, release, 1, cause_snapshot)
-    });
+    from_release("snapshot-upgrade", |scenario, release| check_upgrade(scenario, release, 1, cause_snapshot));
 }
 
 /// Lets a fleet of the release store its state, upgrades all nodes together, and checks that nothing is lost.
@@ -50,31 +44,20 @@ fn check_upgrade(
     let parent = scenario.directory();
     let east = SecuredKafka::start("east", parent)?;
     let west = KafkaCluster::start(KafkaConfig::single(WEST, parent))?;
-    let (fleet, newer_state) = if release.level >= 18 {
-        let fleet = level_18::bootstrap(release, parent, nodes)?;
-        let state = level_18::State::create(&fleet, &east, &west, parent)?;
-        (fleet, Some(state))
-    } else {
-        let fleet = Fleet::bootstrap_binary(release.binary.clone(), parent, nodes, false)?;
-        create_link(fleet.any()?, &east.cluster, &west, LINK)?;
-        (fleet, None)
-    };
+    let fleet = secured_link::bootstrap(release, parent, nodes)?;
+    let state = secured_link::State::create(&fleet, &east, &west, parent)?;
     let mut fixture = Fixture { fleet, east: east.cluster, west };
     TOPICS.into_iter().try_for_each(|topic| fixture.add_mirror(topic))?;
     let node = fixture.fleet.any()?;
     node.cli(&["mirror", "pause", "paused", "--link", LINK])?;
     node.cli(&["mirror", "failover", "stopped", "--link", LINK, "--yes", "--wait"])?;
-    if newer_state.is_some() {
-        level_18::save_position(&fixture, "active")?;
-    }
+    secured_link::save_position(&fixture, "active")?;
     let stored = Stored::read(node)?;
     before_stop(node)?;
 
     let names = fixture.fleet.names();
     stop(&mut fixture.fleet, &names)?;
-    if newer_state.is_some() {
-        level_18::rewind_at_source(&fixture, "active")?;
-    }
+    secured_link::rewind_at_source(&fixture, "active")?;
     start_upgraded(&mut fixture.fleet, &names)?;
     fixture.fleet.wait_settled(nodes)?;
     scenario.note("the upgraded fleet runs");
@@ -84,15 +67,14 @@ fn check_upgrade(
         fixture.fleet.running().try_for_each(|node| stored.check(node).context(node.name().to_owned()))
     })?;
     release.check_fleet_level(fixture.fleet.any()?, parent)?;
-    if let Some(state) = &newer_state {
-        state.check(&fixture.fleet)?;
-        level_18::check_position_rewinds(&fixture, "active")?;
-    }
+    state.check(&fixture.fleet)?;
+    secured_link::check_position_rewinds(&fixture, "active")?;
     fixture.check_mirror_continues("active")?;
-    release.check_failover(fixture.fleet.any()?, "active")?;
     fixture.add_mirror("new")?;
     let node = fixture.fleet.any()?;
-    node.cli(&["mirror", "failover", "new", "--link", LINK, "--yes", "--wait"])?;
+    for topic in ["active", "new"] {
+        node.cli(&["mirror", "failover", topic, "--link", LINK, "--yes", "--wait"])?;
+    }
     ensure!(!stopped::is_fenced(&node.mirror_json(WEST, LINK, "new")?), "a new mirror was fenced");
     fixture.fleet.shut_down()
 }
@@ -113,7 +95,7 @@ pub(super) fn cause_snapshot(node: &Node) -> Result<()> {
 /// The stored state, as the API shows it.
 struct Stored {
     stopped_ends: BTreeMap<i32, i64>,
-    /// The events, newest first. From level 18 on, they include the audit trail.
+    /// The events, newest first. They include the audit trail.
     events: Vec<Value>,
 }
 

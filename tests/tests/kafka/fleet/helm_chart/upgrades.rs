@@ -11,10 +11,10 @@ use super::control_plane::ControlPlane;
 use super::{LIMIT, list, text, with_kubernetes};
 
 const UPGRADE: &str = "helm upgrade --install lockstep helm/lockstep --values=helm/example-values.yaml";
-/// The commits of the releases before 0.4.0, which do not run beside this build.
-const OUTDATED_RELEASES: [&str; 4] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"];
+/// The commits of the releases before 0.5.0, which do not run beside this build.
+const OUTDATED_RELEASES: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
 /// The commits of all later releases.
-const PEER_RELEASES: [&str; 2] = ["e34b0233", "f249422d"];
+const PEER_RELEASES: [&str; 1] = ["f249422d"];
 
 fn bootstraps(plane: &ControlPlane) -> Result<bool> {
     Ok(text(&plane.get("configmap/lockstep-first-start")?["data"]["lockstep-0.toml"]).contains("bootstrap"))
@@ -63,7 +63,7 @@ fn upgrades_keep_the_fleet() {
     });
 }
 
-/// A release from 0.4.0 on is upgraded while it runs, and an older one after the manual's steps have stopped it.
+/// A release from 0.5.0 on is upgraded while it runs, and an older one after the manual's steps have stopped it.
 #[test]
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {

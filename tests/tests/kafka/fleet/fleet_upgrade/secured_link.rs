@@ -1,4 +1,4 @@
-//! The state that releases store from command level 18 on: a secret, a relay, the audit trail and saved positions.
+//! A link with much stored state: a secret, a relay, the audit trail and saved positions.
 
 use std::fs;
 use std::net::Ipv4Addr;

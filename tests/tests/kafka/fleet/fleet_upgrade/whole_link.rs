@@ -1,6 +1,4 @@
-//! Upgrades a link with `--all`, which releases have from command level 19 on. Its state includes copied ACLs, a
-//! schema sync, and ordered offsets or consistent cuts. A fleet of the previous release is upgraded node by node, and an
-//! older one is stopped.
+//! Upgrades a link with `--all`. Its state includes copied ACLs, a schema sync, and ordered offsets or consistent cuts.
 
 use anyhow::{Context, Result, ensure};
 use test_registry::Flavor;
@@ -16,7 +14,7 @@ use tests::verify::compare::{self, Side};
 use tests::wait_until;
 
 use super::stopped::cause_snapshot;
-use super::{LIMIT, Release, from_peer_releases, from_releases_since, start_upgraded, stop};
+use super::{LIMIT, Release, from_release, start_upgraded, stop};
 use crate::schemas::registry::TestRegistry;
 
 const GROUP: &str = "app";
@@ -28,11 +26,11 @@ const SHORT_INTERVALS: &str =
     "--config=acl.sync.ms=1000,consumer.offset.sync.ms=1000,metadata.max.age.ms=1000,schema.sync.ms=1000";
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_link_with_everything_is_protected_after_each_step_of_an_upgrade() {
-    from_releases_since(19, "whole-link-upgrade", |scenario, release| {
+    from_release("whole-link-upgrade", |scenario, release| {
         let mut fixture = Fixture::start(scenario, release, 3, &[])?;
-        for names in release.upgrade_groups(&fixture.fleet.names()) {
+        for names in fixture.fleet.names().chunks(1) {
             fixture.upgrade(names).with_context(|| format!("the upgrade of {names:?}"))?;
             scenario.note(&format!("the upgrade of {names:?} has ended"));
         }
@@ -42,9 +40,9 @@ fn a_link_with_everything_is_protected_after_each_step_of_an_upgrade() {
 }
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_snapshot_with_consistent_cuts_opens() {
-    from_releases_since(19, "cuts-upgrade", |scenario, release| {
+    from_release("cuts-upgrade", |scenario, release| {
         let mut fixture =
             Fixture::start(scenario, release, 1, &["--config=failover.consistency=transactional"])?;
         cause_snapshot(fixture.fleet.any()?)?;
@@ -60,15 +58,15 @@ fn a_snapshot_with_consistent_cuts_opens() {
 }
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_running_promotion_survives_an_upgrade() {
-    from_releases_since(19, "promotion-upgrade", |scenario, release| check_promotion(scenario, release, 3));
+    from_release("promotion-upgrade", |scenario, release| check_promotion(scenario, release, 3));
 }
 
 #[test]
-#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+#[ignore = "needs the released binary in LOCKSTEP_OLDER_BIN"]
 fn a_running_promotion_ends_in_a_fleet_of_both_versions() {
-    from_peer_releases("mixed-promotion", |scenario, release| check_promotion(scenario, release, 2));
+    from_release("mixed-promotion", |scenario, release| check_promotion(scenario, release, 2));
 }
 
 /// Starts a promotion on three nodes of the release, and lets it end after `upgraded` of them were upgraded.
@@ -82,7 +80,7 @@ fn check_promotion(scenario: &Scenario, release: &Release, upgraded: usize) -> R
     write_keyed(&east, "topic-1", 0, 1)?;
     let member = Member::join(&east, GROUP, "topic-1", &[])?;
     fixture.fleet.any()?.cli(&PROMOTE)?;
-    for names in release.upgrade_groups(&fixture.fleet.names()[..upgraded]) {
+    for names in fixture.fleet.names()[..upgraded].chunks(1) {
         stop(&mut fixture.fleet, names)?;
         fixture.start_upgraded(names)?;
     }
