@@ -49,8 +49,6 @@ pub struct ClientDifference {
     /// The shell commands that remove the difference at the destination, as far as they affect nothing else.
     pub commands: Vec<String>,
     /// True for a lost access or login of a principal that the link's `acl.sync.accepted.differences` names.
-    #[serde(default)]
-    #[schema(required = true)]
     pub accepted: bool,
 }
 

@@ -45,8 +45,6 @@ pub struct EventRow {
     #[schema(required = true)]
     pub key: Option<String>,
     /// The names of the configs that the request set, changed or removed, at most 50. Events contain no values.
-    #[serde(default)]
-    #[schema(required = true)]
     pub changed_configs: Vec<String>,
     /// For `REQUEST_REFUSED`, the number of attempts that the event stands for.
     #[schema(required = true)]

@@ -33,8 +33,6 @@ pub struct FleetBody {
     #[schema(nullable = false)]
     pub split: Option<Split>,
     pub nodes: Vec<NodeRow>,
-    #[serde(default)]
-    #[schema(required = true)]
     pub relays: Vec<super::RelayRow>,
     pub clusters: u64,
     pub links: u64,

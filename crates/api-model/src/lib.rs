@@ -3,8 +3,7 @@
 //! Under `/kafka/v3`, names and structure follow Confluent's REST API v3. An unknown value is `null`, never a
 //! placeholder number.
 //!
-//! A field that every response has is `required` in its schema, also if it can be null, and if the CLI accepts the
-//! response of an older node without it.
+//! A field that every response has is `required` in its schema, also if it can be null.
 
 mod activity;
 mod aspects;
@@ -170,15 +169,11 @@ pub struct ClusterRow {
     /// The cluster's configs. Secrets are hidden, but references to secrets are shown.
     pub configs: Vec<ConfigEntry>,
     /// What the cluster can do. Empty if its brokers have never been asked.
-    #[serde(default)]
-    #[schema(required = true)]
     pub capabilities: Vec<CapabilityRow>,
     /// False if the cluster gets a trial before its first mirror. Null if its brokers have never been asked.
-    #[serde(default)]
     #[schema(required = true)]
     pub looks_like_apache_kafka: Option<bool>,
     /// The time of the last trial, in milliseconds since the Unix epoch.
-    #[serde(default)]
     #[schema(required = true)]
     pub trial_time_ms: Option<i64>,
     /// One warning for each config in the request that was ignored.
@@ -207,7 +202,6 @@ pub struct CreateLink {
     pub source_cluster_id: Option<String>,
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
-    /// An older node refuses this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Selection>,
     /// Lets topics with a long fill wait until their directories on the brokers are prepared.
@@ -224,8 +218,6 @@ pub struct LinkRow {
     pub source_cluster: Option<String>,
     pub source_cluster_id: String,
     /// The same as `source_cluster_id`.
-    #[serde(default)]
-    #[schema(required = true)]
     pub remote_cluster_id: String,
     /// The destination's registered name.
     pub destination_cluster: String,
@@ -236,29 +228,19 @@ pub struct LinkRow {
     #[schema(required = true)]
     pub link_error_message: Option<String>,
     /// How well the link protects its topics.
-    #[serde(default)]
-    #[schema(value_type = Protection, required = true)]
-    pub protection: Option<Protection>,
+    pub protection: Protection,
     /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
-    #[serde(default)]
-    #[schema(value_type = Health, required = true)]
-    pub health: Option<Health>,
+    pub health: Health,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
-    #[serde(default)]
     #[schema(required = true)]
     pub health_reason: Option<String>,
     /// The number of mirror topics with each health value, the most urgent first.
-    #[serde(default)]
-    #[schema(required = true)]
     pub health_counts: Vec<HealthCount>,
     pub tasks: Vec<TaskRow>,
     pub category_counts: Vec<CategoryCount>,
     /// The progress of the first copy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub copy_progress: Option<CopyProgress>,
-    /// The name of the node that sets up, syncs and stops the link's mirrors. It is absent until every node runs a
-    /// version that has managers.
+    pub copy_progress: CopyProgress,
+    /// The name of the node that sets up, syncs and stops the link's mirrors. It is absent while the link has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manager: Option<String>,
     /// The latest failover, promotion or failback of the whole link.
@@ -324,16 +306,10 @@ pub struct LinkConfigRow {
     pub read_only: bool,
     pub sensitive: bool,
     /// True if the key was not set.
-    #[serde(default)]
-    #[schema(required = true)]
     pub is_default: bool,
     /// The same as `read_only`.
-    #[serde(default)]
-    #[schema(required = true)]
     pub is_read_only: bool,
     /// The same as `sensitive`.
-    #[serde(default)]
-    #[schema(required = true)]
     pub is_sensitive: bool,
     /// `DYNAMIC_CLUSTER_LINK_CONFIG` if the key was set, and `DEFAULT_CONFIG` otherwise.
     pub source: ConfigSource,
@@ -390,7 +366,6 @@ impl ConfigChange {
 #[serde(deny_unknown_fields)]
 pub struct AlterConfigs {
     pub data: Vec<ConfigChange>,
-    /// An older node refuses this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Selection>,
 }

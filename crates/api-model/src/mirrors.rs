@@ -78,24 +78,16 @@ pub struct MirrorPlanBody {
     pub replication_factor: Option<i16>,
     pub configs: Vec<ConfigEntry>,
     /// The source topic's partitions and replicas.
-    #[serde(default)]
     #[schema(required = true)]
     pub source_layout: Option<TopicLayout>,
     /// What the mirror topic would have. Null if the destination does not report its default factor.
-    #[serde(default)]
     #[schema(required = true)]
     pub mirror_layout: Option<TopicLayout>,
     /// The synced and held configs that the destination refuses or ignores.
-    #[serde(default)]
-    #[schema(required = true)]
     pub configs_left_out: Vec<LeftOutConfig>,
     /// The guarantees that are weaker than on Apache Kafka, each with the capability that is missing.
-    #[serde(default)]
-    #[schema(required = true)]
     pub weaker_guarantees: Vec<String>,
     /// Other consequences of creating the mirror, such as a tiered topic that will lie on the destination's disks.
-    #[serde(default)]
-    #[schema(required = true)]
     pub warnings: Vec<String>,
     pub partitions: Vec<PlannedPartition>,
     /// The number of offsets before the first mirrored offset, summed over all partitions. They are filled so
@@ -108,11 +100,8 @@ pub struct MirrorPlanBody {
     pub awaits_preparation: bool,
     /// For a compacted topic, the longest time needed to fill the offsets whose records compaction has
     /// removed.
-    #[serde(default)]
-    #[schema(required = true)]
     pub holes_seconds_max: u64,
     /// The gaps among the offsets to mirror. Null if there are no such offsets, or if no sample could be read.
-    #[serde(default)]
     #[schema(required = true)]
     pub estimated_gaps: Option<EstimatedGaps>,
     /// The number of offsets from the first mirrored offset to the source's log end, summed over all
@@ -170,16 +159,11 @@ pub struct MirrorRow {
     pub mirror_lags: Vec<LagRow>,
     pub mirror_status: MirrorStatus,
     /// What a failover of this topic would lose, or what its stop has lost.
-    #[serde(default)]
-    #[schema(value_type = Protection, required = true)]
-    pub protection: Option<Protection>,
+    pub protection: Protection,
     /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
     /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
-    #[serde(default)]
-    #[schema(value_type = Health, required = true)]
-    pub health: Option<Health>,
+    pub health: Health,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
-    #[serde(default)]
     #[schema(required = true)]
     pub health_reason: Option<String>,
     pub mirror_topic_error: MirrorTopicError,
@@ -204,7 +188,6 @@ pub struct MirrorRow {
     pub waiting_for: Option<String>,
     /// True while a promotion catches up, so that it can be canceled or turned into a failover. It is null unless
     /// the mirror is PENDING_STOPPED.
-    #[serde(default)]
     #[schema(required = true)]
     pub promotion_waits: Option<bool>,
     /// What a STOPPED topic still lacks. A reversed mirror shows that of its source topic.
@@ -217,7 +200,6 @@ pub struct MirrorRow {
     pub reversed_mirror: Option<String>,
     /// The synced and held configs that the mirror topic did not get, as of the last topic config sync. Null when that is
     /// not known, and once the mirror has stopped.
-    #[serde(default)]
     #[schema(required = true)]
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
     /// The values that do not follow the source, because they were set for this mirror or a reversal has kept them.
@@ -228,11 +210,9 @@ pub struct MirrorRow {
     #[schema(nullable = false)]
     pub replication_factor: Option<i16>,
     /// The source topic's last known partitions and replicas. Null before the first check.
-    #[serde(default)]
     #[schema(required = true)]
     pub source_layout: Option<TopicLayout>,
     /// The mirror topic's partitions and replicas at the last check, or at the stop. Null before the first check.
-    #[serde(default)]
     #[schema(required = true)]
     pub mirror_layout: Option<TopicLayout>,
     /// The configs that were chosen when the mirror was created, and that do not come from the source.
@@ -244,20 +224,14 @@ pub struct MirrorRow {
     pub start_offsets: Vec<i64>,
     /// The method that fills offsets without a record: `control`, `record`, `cleaner`, `first-copy` or `fail`. Offsets
     /// before the mirror's first record are filled and then deleted, regardless of this value.
-    #[serde(default)]
-    #[schema(required = true)]
     pub gap_fill: GapFillMethod,
     /// What the partitions do until the first copy with `gap.fill=first-copy` has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_copy: Vec<String>,
     /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
     /// a STOPPED mirror, this is the state at the stop.
-    #[serde(default)]
-    #[schema(required = true)]
     pub uncleaned_fillers: Vec<FillersRow>,
     /// The partitions in which only followers may hold such fillers.
-    #[serde(default)]
-    #[schema(required = true)]
     pub follower_fillers: Vec<FillersRow>,
     /// True once `gap.fill=cleaner` has asked the destination to compact the topic. The topic may then lack replaced
     /// records that its source still has.
@@ -268,39 +242,29 @@ pub struct MirrorRow {
     #[schema(nullable = false)]
     pub estimated_gaps: Option<EstimatedGaps>,
     /// The filled offsets, summed over all partitions. Null if the count of any partition is unknown.
-    #[serde(default)]
     #[schema(required = true)]
     pub gap_offsets_filled: Option<FilledOffsets>,
     /// A warning that names the partitions in which offset lookups by timestamp can differ from the source,
     /// with the reason. Null if there are none.
-    #[serde(default)]
     #[schema(required = true)]
     pub timestamp_lookups: Option<String>,
     /// A warning that names the partitions that may contain keys that were deleted at the source, with the
     /// reason. Null if there are none.
-    #[serde(default)]
     #[schema(required = true)]
     pub missed_deletions: Option<String>,
     /// A warning with the number of offsets that the source deleted before they were mirrored, and their
     /// partitions. Null if there are none.
-    #[serde(default)]
     #[schema(required = true)]
     pub lost_to_retention: Option<String>,
     /// Offsets that the mirror has deleted early while the source still has them.
-    #[serde(default)]
-    #[schema(required = true)]
     pub deleted_early: Vec<DeletedEarlyRow>,
     /// Records without a key that are left out because the topic is compacted.
-    #[serde(default)]
-    #[schema(required = true)]
     pub keyless_records_skipped: Vec<KeylessRecordsRow>,
     /// True if the source's brokers do not support topic ids (KIP-516). A recreated source topic can then be
     /// detected only from its log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub source_without_topic_id: bool,
     /// The guarantees that are weaker than on Apache Kafka, each with the capability that is missing.
-    #[serde(default)]
-    #[schema(required = true)]
     pub weaker_guarantees: Vec<String>,
     /// The warnings of the plan. They are present only in the response that creates or deletes the mirror.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -346,11 +310,9 @@ pub struct LagRow {
     #[schema(required = true)]
     pub lag_ms: Option<i64>,
     /// The lag relative to the log end in the source's last response.
-    #[serde(default)]
     #[schema(required = true)]
     pub last_known_lag: Option<i64>,
     /// The time of the source's last response, in RFC 3339 format.
-    #[serde(default)]
     #[schema(required = true)]
     pub last_known_at: Option<String>,
     #[schema(required = true)]
@@ -364,28 +326,21 @@ pub struct LagRow {
     pub node: Option<String>,
     pub state: PartitionState,
     /// The partition's health. The values are those of a mirror topic.
-    #[serde(default)]
-    #[schema(value_type = Health, required = true)]
-    pub health: Option<Health>,
+    pub health: Health,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
-    #[serde(default)]
     #[schema(required = true)]
     pub health_reason: Option<String>,
     #[schema(required = true)]
     pub guarded: Option<bool>,
     /// True if the owner took over the partition without confirmation that the previous owner had stopped.
-    #[serde(default)]
-    #[schema(required = true)]
     pub unclean: bool,
     /// The offset up to which a missing prefix is being filled. Null if no prefix is being filled.
-    #[serde(default)]
     #[schema(required = true)]
     pub fills_to: Option<i64>,
     /// The seconds that the prefix or the current lag takes at the recent rate, while the partition fills offsets without
     /// a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill_seconds: Option<u64>,
-    #[serde(default)]
     #[schema(required = true)]
     pub gap_offsets_filled: Option<FilledOffsets>,
     #[schema(required = true)]
@@ -453,12 +408,9 @@ pub struct AlterMirrorRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// For an accepted restore, the number of offsets that only the former source has. Otherwise null.
-    #[serde(default)]
     #[schema(required = true)]
     pub messages_truncated: Option<i64>,
     /// The same number for each partition. Empty without `include_partition_level_truncation_data`.
-    #[serde(default)]
-    #[schema(required = true)]
     pub partition_level_truncation_data: Vec<TruncatedPartition>,
     /// For a reversal or a restore, the path of the mirror topic that the source becomes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

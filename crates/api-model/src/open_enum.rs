@@ -7,7 +7,7 @@ macro_rules! open_enums {
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $type {
             $($variant,)*
-            /// A name that this version does not know. It is empty if an older node did not send the field.
+            /// A name that this version does not know.
             Unknown(String),
         }
 

@@ -121,15 +121,11 @@ pub struct Risk {
     /// A constant such as `TOPIC_NOT_MIRRORED`. Later versions add kinds.
     pub kind: String,
     /// The precise kind, for `lockstep explain`. Several codes can share one `kind`.
-    #[serde(default)]
-    #[schema(required = true)]
     pub code: String,
     /// The `code` of another risk in the list, from which this one follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caused_by: Option<String>,
     /// True if a good failover has this risk too.
-    #[serde(default)]
-    #[schema(required = true)]
     pub routine: bool,
     /// The task that reports the risk as an error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,8 +139,6 @@ pub struct Risk {
     pub topic_count: u64,
     /// At most 100 of the `group_count` groups.
     pub groups: Vec<String>,
-    #[serde(default)]
-    #[schema(required = true)]
     pub group_count: u64,
     /// The time at which a task observed the risk, in RFC 3339 format. Null if it follows from the current state.
     #[schema(required = true)]
@@ -162,11 +156,6 @@ impl Risk {
         // A pattern that stays expanded names its topics, and each of them has a literal grant.
         let is_pattern = self.kind == AccessNotCopied.code() && self.topic_count > 0;
         obstacles.contains(&self.kind.as_str()) && !is_pattern
-    }
-
-    /// Returns the code, or the kind if an older node has sent none.
-    pub fn code(&self) -> &str {
-        if self.code.is_empty() { &self.kind } else { &self.code }
     }
 
     /// Returns true unless the risk is routine or follows from another.

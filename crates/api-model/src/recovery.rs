@@ -65,7 +65,6 @@ pub struct RecoveryPlan {
     /// Each `key=value` that a failover may set on one of these topics.
     pub topic_configs: Vec<String>,
     /// The topics of each entry of `topic_configs` that does not apply to all topics.
-    #[serde(default)]
     pub topics_by_config: BTreeMap<String, Vec<String>>,
     /// The ACLs that a failover may create, and that the destination is not known to have.
     pub acls: Vec<String>,

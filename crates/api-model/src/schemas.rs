@@ -49,7 +49,6 @@ pub struct SchemaSyncRow {
     #[schema(required = true)]
     pub reserved_id: Option<i32>,
     /// True while the sync goes on, and the subjects of a stopped topic are not writable yet.
-    #[serde(default)]
     pub is_releasing_subjects: bool,
     /// The reason why the last pass or the release failed.
     #[schema(required = true)]

@@ -226,11 +226,11 @@ open_enums! {
 }
 
 impl Health {
-    /// Returns the health that a node reported. A missing or unknown value is `Undetermined`.
-    pub fn reported(health: Option<&Self>) -> Self {
-        match health {
-            None | Some(Self::Unknown(_)) => Self::Undetermined,
-            Some(known) => known.clone(),
+    /// Returns the health that a node reported. A value that this version does not know is `Undetermined`.
+    pub fn reported(&self) -> Self {
+        match self {
+            Self::Unknown(_) => Self::Undetermined,
+            known => known.clone(),
         }
     }
 
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn the_health_of_a_newer_node_needs_attention_and_hides_no_failure() {
-        let health = Health::reported(Some(&"NEWER".into()));
+        let health = Health::from("NEWER").reported();
         assert!(health.needs_attention() && health < Health::Failed);
     }
 }

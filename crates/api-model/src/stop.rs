@@ -11,8 +11,7 @@ pub struct StopResult {
     /// A human-readable summary of the result.
     pub summary: String,
     /// The summary without the last known lag, so that topics with the same result have the same text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<String>,
+    pub outcome: String,
     /// The reason why the stop had to fence the topic. Null if no fence was needed, so the topic ends like
     /// its source.
     #[schema(required = true)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api_model::text::printable;
-use api_model::{AclGrant, DoctorReport, FailoverForecast, Finding, Readiness, Severity};
+use api_model::{AclGrant, DoctorReport, FailoverForecast, Finding, Readiness, Risk, Severity};
 use clap::Args;
 use serde_json::json;
 
@@ -82,12 +82,7 @@ impl DoctorCommand {
 }
 
 fn script(report: &DoctorReport) -> String {
-    let mut lines = vec![format!("# ACLs for {}", report.subject), format!("# {ADMIN_FILES}")];
-    // An older node sends no purposes.
-    if report.acl_grants.is_empty() {
-        lines.extend_from_slice(&report.acl_commands);
-    }
-    lines.iter().map(|line| printable(line) + "\n").collect::<String>() + &grants(&report.acl_grants)
+    format!("# ACLs for {}\n# {ADMIN_FILES}\n{}", printable(&report.subject), grants(&report.acl_grants))
 }
 
 /// Returns the commands of the grants, with their purposes as comments.
@@ -131,9 +126,9 @@ fn show(report: &DoctorReport) -> String {
     if detailed.iter().flat_map(|finding| &finding.commands).any(|command| command.starts_with("kafka-")) {
         blocks.push(wrap("", "", ADMIN_FILES));
     }
-    blocks.extend(
-        report.failover.as_ref().map(|forecast| headline + &failover(forecast, report.protection.as_ref())),
-    );
+    if let (Some(forecast), Some(assessed)) = (&report.failover, &report.protection) {
+        blocks.push(headline + &failover(forecast, &assessed.risks));
+    }
     let [errors, warnings, unchecked] = [Severity::Error, Severity::Warning, Severity::NotChecked]
         .map(|severity| number_of(report, severity) as i64);
     blocks.push(format!(
@@ -189,9 +184,7 @@ pub fn problem(finding: &Finding) -> String {
     text
 }
 
-/// The report of an older node has no assessment, so the loss is then a part of this text.
-fn failover(forecast: &FailoverForecast, assessed: Option<&api_model::Protection>) -> String {
-    let risks = assessed.map_or(&[][..], |assessed| &assessed.risks);
+fn failover(forecast: &FailoverForecast, risks: &[Risk]) -> String {
     let is_effect =
         |remark: &String| risks.iter().any(|risk| risk.caused_by.is_some() && risk.message == *remark);
     let verdict = match forecast.readiness {
@@ -199,24 +192,11 @@ fn failover(forecast: &FailoverForecast, assessed: Option<&api_model::Protection
         Readiness::Uncertain => "UNCERTAIN",
         Readiness::Blocked => "BLOCKED",
     };
-    let unknown = match forecast.partitions_with_unknown_loss {
-        0 => "the loss is unknown".to_owned(),
-        partitions => format!("the loss is unknown in {}", count(partitions as i64, "partition")),
-    };
-    let loss = match (forecast.lost_offsets, forecast.lost_offsets_min) {
-        (Some(0), _) => "it would lose no records, as of the source's last response".to_owned(),
-        (Some(lost), _) => format!("it would lose the records of {}", count(lost, "offset")),
-        (None, 0) => unknown,
-        (None, known) => {
-            format!("it would lose the records of at least {}; {unknown}", count(known, "offset"))
-        }
-    };
     let mut text = format!("Failover of {} now: {verdict}\n", count(forecast.mirror_topics as i64, "mirror"));
     text.extend(
         forecast
             .obstacles
             .iter()
-            .chain(assessed.is_none().then_some(&loss))
             .chain(forecast.remarks.iter().filter(|remark| !is_effect(remark)))
             .map(|line| wrap("  - ", INDENT, line)),
     );
@@ -262,13 +242,17 @@ pub fn wrap(start: &str, indent: &str, text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use api_model::Loss;
+
     use super::*;
+    use crate::tests::assessed;
 
     #[test]
-    fn names_stay_text_and_an_unknown_loss_is_not_zero() {
+    fn names_stay_text() {
         let name = "a\u{1b}[2J\nb\u{202e}";
         let report: DoctorReport = serde_json::from_value(json!({
-            "subject": name, "capabilities": [], "acl_commands": [name],
+            "subject": name, "capabilities": [], "acl_commands": [name], "protection": assessed(Loss::NONE, &[]),
+            "acl_grants": [{"way_back": false, "purposes": [], "commands": [name]}],
             "findings": [{"severity": "ERROR", "check": "groups", "message": name, "advice": name, "commands": [name]}],
             "failover": {"readiness": "READY", "obstacles": [], "mirror_topics": 1, "lost_offsets": null,
                 "lost_offsets_min": 0, "partitions_with_unknown_loss": 2, "remarks": [name]},
@@ -276,7 +260,6 @@ mod tests {
         .unwrap();
         let text = show(&report) + &script(&report);
         assert_eq!(text.matches(r"a\u{1b}[2J\nb\u{202e}").count(), 7, "{text}");
-        assert!(text.contains("the loss is unknown in 2 partitions") && !text.contains("lose"), "{text}");
     }
 
     #[test]

@@ -160,11 +160,11 @@ pub fn or_unknown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "unknown".to_owned(), |value| value.to_string())
 }
 
-/// Returns a health value followed by its reason. An older node sends neither.
-pub fn health(health: Option<&Health>, reason: Option<&String>) -> String {
+/// Returns a health value followed by its reason.
+pub fn health(health: &Health, reason: Option<&String>) -> String {
     match reason {
-        Some(reason) => format!("{}: {reason}", or_unknown(health)),
-        None => or_unknown(health),
+        Some(reason) => format!("{health}: {reason}"),
+        None => health.to_string(),
     }
 }
 

@@ -2,9 +2,7 @@
 
 use api_model::states::{Health, LinkState, MirrorStatus};
 use api_model::text::{printable, quote};
-use api_model::{
-    FleetBody, LinkRow, LostMajority, NodeRow, OperationKind, OperationState, ProblemKind, Split,
-};
+use api_model::{FleetBody, LinkRow, NodeRow, OperationKind, OperationState, ProblemKind, Split};
 use clap::Args;
 
 use super::Remote;
@@ -30,7 +28,7 @@ impl StatusCommand {
 
 /// Returns the next step, if the source of running mirrors is unavailable.
 fn outage(link: &LinkRow) -> Option<String> {
-    let mut healths = link.health.iter().chain(link.health_counts.iter().map(|row| &row.health));
+    let mut healths = [&link.health].into_iter().chain(link.health_counts.iter().map(|row| &row.health));
     let is_down = link.link_state == LinkState::Unavailable
         && healths.any(|health| *health == Health::SourceUnavailable);
     let is_mirroring = link.category_counts.iter().any(|row| row.state_category != MirrorStatus::Stopped);
@@ -54,11 +52,9 @@ fn outage(link: &LinkRow) -> Option<String> {
 /// Advises no failover of topics whose clients have moved, and a comparison if another link has the same topics.
 fn failover_advice(link: &LinkRow) -> String {
     let LinkRow { link_name: name, destination_cluster: cluster, .. } = link;
-    let risks = link.protection.iter().flat_map(|protection| &protection.risks);
-    let moved: u64 = risks
-        .filter(|risk| risk.code() == ProblemKind::ClientsMoved.code())
-        .map(|risk| risk.topic_count)
-        .sum();
+    let risks = link.protection.risks.iter();
+    let moved: u64 =
+        risks.filter(|risk| risk.code == ProblemKind::ClientsMoved.code()).map(|risk| risk.topic_count).sum();
     let running = link.category_counts.iter().filter(|row| row.state_category != MirrorStatus::Stopped);
     match moved {
         0 if link.other_standbys.is_empty() => format!(
@@ -98,9 +94,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let blocks = links.iter().filter_map(|link| {
         block::notice(&link.link_name, &link.destination_cluster, link.operation.as_ref()?)
     });
-    // An older node sends no `lost_majority`. During a split, another voter can have the majority that this node lacks.
-    let lost =
-        if fleet.split.is_some() { fleet.lost_majority.clone() } else { LostMajority::of(&fleet.nodes) };
+    let lost = &fleet.lost_majority;
     let recovery =
         lost.iter().map(|lost| format!("{}\n{}\n  {}", lost.message, printable(&lost.fix), lost.command));
     let urgent = recovery
@@ -149,7 +143,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let links = links.iter().map(|link| {
         let (name, to) = (link.link_name.clone(), link.destination_cluster.clone());
         let counts = link.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
-        let health = output::health(link.health.as_ref(), link.health_reason.as_ref());
+        let health = output::health(&link.health, link.health_reason.as_ref());
         vec![
             name,
             to,
@@ -168,6 +162,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use api_model::{CopyProgress, LostMajority};
     use serde_json::json;
 
     use super::*;
@@ -186,9 +181,10 @@ mod tests {
         let body = json!({
             "node_id": "id", "node_name": "n2", "version": "", "is_raft_leader": false, "raft_leader": "n0",
             "raft_term": 1, "applied_index": 1, "nodes": nodes, "clusters": 2, "links": 1, "mirror_topics": 1,
-            "mirror_partitions": 1,
+            "mirror_partitions": 1, "relays": [],
         });
-        serde_json::from_value(body).unwrap()
+        let fleet: FleetBody = serde_json::from_value(body).unwrap();
+        FleetBody { lost_majority: LostMajority::of(&fleet.nodes), ..fleet }
     }
 
     fn link(health: &str, status: &str) -> LinkRow {
@@ -196,7 +192,8 @@ mod tests {
         let row = json!({
             "link_name": "l", "cluster_link_id": "", "source_cluster": "east", "source_cluster_id": "",
             "destination_cluster": "west", "destination_cluster_id": "", "topic_names": ["t"], "tasks": [],
-            "link_state": "UNAVAILABLE", "link_error": "TIMEOUT_ERROR", "health": health,
+            "link_state": "UNAVAILABLE", "link_error": "TIMEOUT_ERROR", "health": health, "health_counts": [],
+            "remote_cluster_id": "", "copy_progress": CopyProgress::default(),
             "category_counts": [{"state_category": status, "count": 1}], "protection": assessed(last_known(0), &risks),
         });
         serde_json::from_value(row).unwrap()
@@ -232,7 +229,7 @@ Risk        source_unavailable. Fix it. [SOURCE_UNAVAILABLE]
         link.other_standbys = vec!["m".into()];
         let text = failover_advice(&link);
         assert!(text.contains("either link 'l' or 'm'") && text.ends_with("--dry-run"), "{text}");
-        let risk = &mut link.protection.as_mut().unwrap().risks[0];
+        let risk = &mut link.protection.risks[0];
         (risk.code, risk.topic_count) = ("CLIENTS_MOVED".into(), 1);
         assert!(failover_advice(&link).contains("needs no failover"));
         link.category_counts[0].count = 2;
@@ -255,7 +252,10 @@ The source";
     #[test]
     fn a_split_names_its_paths_and_advises_no_recovery_while_a_neighbour_has_the_majority() {
         let split = json!({"failed_paths": [], "failovers": [], "messages": ["a cannot reach b"], "advice": ["Ask c."]});
-        let text = show(&FleetBody { split: serde_json::from_value(split).unwrap(), ..fleet(2) }, &[]);
+        let text = show(
+            &FleetBody { split: serde_json::from_value(split).unwrap(), lost_majority: None, ..fleet(2) },
+            &[],
+        );
         let expected = "Network paths have failed, or nodes have stopped:\n  a cannot reach b\nAsk c.\n\n";
         assert!(text.starts_with(expected) && !text.contains("node recover"), "{text}");
     }
@@ -272,7 +272,7 @@ The source";
     #[test]
     fn a_standby_link_is_no_alarm() {
         let mut link = link("OK", "STOPPED");
-        link.protection.as_mut().unwrap().standby_for = Some("back".into());
+        link.protection.standby_for = Some("back".into());
         let text = show(&fleet(0), &[link]);
         assert!(text.starts_with("Protection  link 'l' to 'west' is STANDBY: link 'back' mirrors"), "{text}");
     }
@@ -289,7 +289,7 @@ The source";
             risk.task = Some(task.to_owned());
             risk.message = format!("the task {task} is in error: {error}");
         }
-        LinkRow { protection: Some(protection), ..link("OK", "ACTIVE") }
+        LinkRow { protection, ..link("OK", "ACTIVE") }
     }
 
     #[test]

@@ -31,8 +31,9 @@ pub(super) fn last_known(lag: i64) -> Loss {
 pub(super) fn assessed(loss: Loss, risks: &[(&str, Option<&str>)]) -> Protection {
     let risks = risks.iter().map(|(code, cause)| {
         serde_json::json!({
-            "kind": code, "caused_by": cause, "routine": *code == "POSSIBLE_APPLICATION_STATE", "severity": "WARNING",
+            "kind": code, "code": code, "caused_by": cause, "routine": *code == "POSSIBLE_APPLICATION_STATE", "severity": "WARNING",
             "message": code.to_lowercase(), "fix": "Fix it.", "topics": [], "topic_count": 0, "groups": [],
+            "group_count": 0,
         })
     });
     let risks: Vec<_> = risks.collect();
@@ -54,7 +55,7 @@ pub(super) fn a_lag() -> LagRow {
         mirror_end_offset: Some(10),
         node: Some("n1".into()),
         state: "RUNNING".into(),
-        health: None,
+        health: "OK".into(),
         health_reason: None,
         guarded: Some(true),
         unclean: false,
@@ -77,7 +78,7 @@ pub(super) fn a_mirror() -> MirrorRow {
         num_partitions: 2,
         mirror_lags: vec![],
         mirror_status: "ACTIVE".into(),
-        health: None,
+        health: "OK".into(),
         health_reason: None,
         mirror_topic_error: "NO_ERROR".into(),
         mirror_topic_error_message: None,
@@ -99,7 +100,7 @@ pub(super) fn a_mirror() -> MirrorRow {
         timestamp_lookups: None,
         missed_deletions: None,
         lost_to_retention: None,
-        protection: None,
+        protection: assessed(Loss::NONE, &[]),
         deleted_early: Vec::new(),
         keyless_records_skipped: Vec::new(),
         source_without_topic_id: false,
@@ -130,9 +131,10 @@ fn describe_prints_unknown_for_missing_values() {
         retry_at: Some("2026-01-01T00:00:00.000Z".into()),
         ..lag(1, "PARKED", None)
     };
-    let row = MirrorRow { mirror_lags: vec![lag(0, "RUNNING", Some(0)), parked], ..a_mirror() };
-    let expected = "Protection    unknown\nMirror topic  orders on west\nSource topic  orders\nLink          east-west\nStatus        \
-         ACTIVE\nSince         1970-01-01T00:00:00.000Z\nHealth        unknown\nLag           \
+    let mut row = MirrorRow { mirror_lags: vec![lag(0, "RUNNING", Some(0)), parked], ..a_mirror() };
+    row.protection.summary = "no lag is known".into();
+    let expected = "Protection    UNKNOWN: no lag is known\nMirror topic  orders on west\nSource topic  orders\nLink          east-west\nStatus        \
+         ACTIVE\nSince         1970-01-01T00:00:00.000Z\nHealth        OK\nLag           \
          unknown\nGaps          filled with control batches, which consumers do not see\n\nPARTITION  \
          STATE    SOURCE END  MIRROR END  LAG      GUARDED  NODE  DETAILS\n0          RUNNING  10          \
          10          0        yes      n1    -\n1          PARKED   unknown     10          unknown  \
@@ -220,24 +222,27 @@ fn transition_errors_are_shown_with_their_time() {
 
 #[test]
 fn deleting_a_link_with_its_mirrors_names_them_and_the_loss() {
-    let row = |topic: &str, status: &str, lag| MirrorRow {
+    let row = |topic: &str, status: &str, loss| MirrorRow {
         mirror_topic_name: topic.into(),
         mirror_status: status.into(),
-        mirror_lags: vec![LagRow { lag, ..a_lag() }],
+        protection: assessed(loss, &[]),
         ..a_mirror()
     };
     for not_set_up in ["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"] {
-        let rows = [row("a", "ACTIVE", Some(3)), row("b", "PAUSED", None), row("c", not_set_up, None)];
+        let rows = [
+            row("a", "ACTIVE", Loss::of_partition(3, None)),
+            row("b", "PAUSED", Loss::NONE.at_least()),
+            row("c", not_set_up, Loss::NONE),
+        ];
         let prompt = link::delete::prompt("l", "west", &rows.iter().collect::<Vec<_>>());
-        let expected = "Delete link 'l' to cluster 'west'? This will first fail over a (3 offsets will be lost), fail over b (unknown \
-             offsets will be lost), remove c (not set up yet). This cannot be undone, and stopped mirrors \
+        let expected = "Delete link 'l' to cluster 'west'? This will first fail over a (3 offsets will be lost), fail over b (an \
+             unknown number of offsets will be lost), remove c (not set up yet). This cannot be undone, and stopped mirrors \
              can no longer be reversed or restored.";
         assert_eq!(prompt, expected);
     }
-    let known = LagRow { last_known_lag: Some(7), last_known_at: Some("then".into()), ..a_lag() };
-    let unavailable =
-        MirrorRow { mirror_lags: vec![known.clone(), known], ..row("d", "SOURCE_UNAVAILABLE", None) };
-    let text = "fail over d (an unknown number of offsets will be lost; the last known lag was 14 at then)";
+    let unavailable = row("d", "SOURCE_UNAVAILABLE", Loss::last_known(14, Some("then".into())));
+    let text =
+        "fail over d (an unknown number of offsets will be lost; the last known lag was 14 offsets, at then)";
     assert!(link::delete::prompt("l", "west", &[&unavailable]).contains(text));
     assert!(
         link::delete::prompt("l", "west", &[])

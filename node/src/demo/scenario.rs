@@ -181,13 +181,18 @@ mod tests {
     fn mirror(owners: &[&str]) -> Mirror {
         let rows = (0..).zip(owners).map(|(partition, owner): (u32, _)| {
             let state = if *owner == "-" { "UNKNOWN" } else { "RUNNING" };
-            serde_json::json!({ "partition": partition, "lag": 0, "node": owner, "state": state })
+            serde_json::json!({
+                "partition": partition, "lag": 0, "node": owner, "state": state, "health": "OK", "unclean": false,
+            })
         });
         let row: MirrorRow = serde_json::from_value(serde_json::json!({
             "link_name": "l", "destination_cluster": "west", "mirror_topic_name": TOPIC,
             "source_topic_name": TOPIC, "num_partitions": owners.len(), "mirror_lags": rows.collect::<Vec<_>>(),
             "mirror_status": "ACTIVE", "mirror_topic_error": "NO_ERROR", "state_time_ms": 0,
             "mirror_state_transition_errors": [],
+            "health": "OK", "gap_fill": "control", "uncleaned_fillers": [], "follower_fillers": [],
+            "deleted_early": [], "keyless_records_skipped": [], "weaker_guarantees": [],
+            "protection": {"level": "PROTECTED", "summary": "", "loss": api_model::Loss::NONE, "risks": []},
         }))
         .unwrap();
         Some(row)

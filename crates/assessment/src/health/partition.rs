@@ -69,8 +69,7 @@ pub fn fill_seconds(view: &PartitionView) -> Option<u64> {
 
 /// Returns true if a quicker fill would end the wait or the growing lag that the row reports.
 pub(super) fn has_slow_fill(row: &LagRow) -> bool {
-    row.fill_seconds
-        .is_some_and(|seconds| seconds > LONG_FILL_SECONDS || row.health == Some(Health::Degraded))
+    row.fill_seconds.is_some_and(|seconds| seconds > LONG_FILL_SECONDS || row.health == Health::Degraded)
 }
 
 fn is_copying(view: &PartitionView) -> bool {
@@ -174,5 +173,5 @@ fn stall(view: &PartitionView) -> String {
 
 /// Returns the health in a row that a partition's owner sent.
 pub(super) fn of_row(row: &LagRow) -> Assessment {
-    Assessment { health: Health::reported(row.health.as_ref()), reason: row.health_reason.clone() }
+    Assessment { health: row.health.reported(), reason: row.health_reason.clone() }
 }

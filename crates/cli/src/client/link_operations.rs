@@ -11,8 +11,8 @@ use super::received::{Received, Response, parse};
 use super::{Client, Method, json};
 use crate::failure::Failure;
 
-/// The code for a route or an operation that a node does not have. A missing link has its own code.
-pub(super) const NOT_FOUND: u32 = 404;
+/// The code for an operation that a node does not have. A missing link has its own code.
+const NOT_FOUND: u32 = 404;
 
 #[derive(Clone, Debug)]
 pub enum LinkOperation {
@@ -24,15 +24,7 @@ pub enum LinkOperation {
 
 impl Client {
     pub fn plan_operation(&self, link: &LinkName, operation: &LinkOperation) -> Response<LinkOperationRow> {
-        self.post_operation(link, operation, true).map_err(|failure| match failure.error_code {
-            Some(NOT_FOUND) => {
-                failure.hint("if the node runs an older version, use the 'lockstep mirror' commands")
-            }
-            _ if failure.message.contains("unknown field `topics`") => {
-                failure.hint("the node runs an older version, which cannot promote a wave. Upgrade it first")
-            }
-            _ => failure,
-        })
+        self.post_operation(link, operation, true)
     }
 
     /// Starts an operation. The request is repeated once if the fleet has lost its leader meanwhile.
@@ -58,7 +50,7 @@ impl Client {
 
     pub fn preparation(&self, link: &LinkName, include_script: bool) -> Response<PreparationRow> {
         let query = Query::default().flag("include_script", include_script);
-        parse(self.get(&format!("{}/preparation{query}", link.own_path())).map_err(advise_upgrade)?)
+        parse(self.get(&format!("{}/preparation{query}", link.own_path()))?)
     }
 
     pub fn prepare_link(
@@ -68,7 +60,7 @@ impl Client {
         dry_run: bool,
     ) -> Response<PreparationRow> {
         let path = format!("{}/preparation{}", link.own_path(), Query::dry_run(dry_run));
-        parse(self.post(&path, &PrepareLink { action }).map_err(advise_upgrade)?)
+        parse(self.post(&path, &PrepareLink { action })?)
     }
 
     pub fn replace_copies(
@@ -78,13 +70,7 @@ impl Client {
         dry_run: bool,
     ) -> Response<ReplacedCopies> {
         let path = format!("{}/copies:replace{}", link.own_path(), Query::dry_run(dry_run));
-        let response = self.call(&Method::IdempotentPost(Some(json(body)?)), &path);
-        parse(response.map_err(|failure| match failure.error_code {
-            Some(NOT_FOUND) => {
-                failure.hint("if the node runs an older version, delete and create each mirror instead")
-            }
-            _ => failure,
-        })?)
+        parse(self.call(&Method::IdempotentPost(Some(json(body)?)), &path)?)
     }
 
     fn post_operation(
@@ -104,12 +90,5 @@ impl Client {
         };
         let path = format!("{}/operation:{verb}{}", link.own_path(), Query::dry_run(dry_run));
         parse(self.call(&method, &path)?)
-    }
-}
-
-fn advise_upgrade(failure: Failure) -> Failure {
-    match failure.error_code {
-        Some(NOT_FOUND) => failure.hint("the node may run an older version, which cannot prepare topics"),
-        _ => failure,
     }
 }

@@ -76,8 +76,7 @@ impl Client {
         parse(self.get(&format!("{}/consumer-offsets", link.own_path()))?)
     }
 
-    /// A node of an older version sends no result.
-    pub fn reset_group(&self, link: &LinkName, body: &ResetGroup) -> Response<Option<ResetResult>> {
+    pub fn reset_group(&self, link: &LinkName, body: &ResetGroup) -> Response<ResetResult> {
         parse(self.post(&format!("{}/consumer-offsets:reset?include_result=true", link.own_path()), body)?)
     }
 
@@ -88,12 +87,7 @@ impl Client {
         dry_run: bool,
     ) -> Response<LateOffsets> {
         let path = format!("{}/consumer-offsets:sync-late{}", link.own_path(), Query::dry_run(dry_run));
-        parse(self.post(&path, body).map_err(|failure| match failure.error_code {
-            Some(super::link_operations::NOT_FOUND) => {
-                failure.hint("the node may run an older version, which cannot sync a late group")
-            }
-            _ => failure,
-        })?)
+        parse(self.post(&path, body)?)
     }
 
     pub fn check_link(&self, link: &LinkName, topic: Option<&str>) -> Response<DoctorReport> {

@@ -144,10 +144,10 @@ impl Client {
         dry_run: bool,
     ) -> Result<MirrorResults, Failure> {
         let mut rows = Vec::new();
-        // Only one request for all mirrors lands on a cut. A node that knows cuts accepts any number of names.
+        // Only one request for all mirrors lands on a cut. Such a link accepts any number of names.
         let has_cut = topics.len() > TOPICS_MAX
             && matches!(action, MirrorAction::Failover)
-            && self.link(link)?.protection.as_ref().is_some_and(|assessed| assessed.cut.is_some());
+            && self.link(link)?.protection.cut.is_some();
         for batch in topics.chunks(if has_cut { topics.len() } else { TOPICS_MAX }) {
             let body =
                 AlterMirrors { mirror_topic_names: Some(batch.to_vec()), mirror_topic_name_pattern: None };
@@ -157,7 +157,12 @@ impl Client {
                 Err(why) => {
                     let code = if why.is_transient { 503 } else { IN_DOUBT };
                     for topic in batch {
-                        rows.push(json!({"mirror_topic_name": topic, "error_code": code, "error_message": why.message}));
+                        rows.push(json!(AlterMirrorRow {
+                            mirror_topic_name: topic.clone(),
+                            error_code: Some(code),
+                            error_message: Some(why.message.clone()),
+                            ..AlterMirrorRow::default()
+                        }));
                     }
                 }
             }

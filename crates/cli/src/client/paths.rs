@@ -45,8 +45,8 @@ pub fn links(destination: &str) -> String {
     format!("/kafka/v3/clusters/{}/links", escaped(destination))
 }
 
-/// A query with its leading `?`. A node refuses a parameter that it does not know, so a parameter that a released
-/// node lacks must be a [`flag`](Self::flag) or [`optional`](Self::optional).
+/// A query with its leading `?`. A node refuses a parameter that it does not know, so a parameter that the previous
+/// release lacks must be a [`flag`](Self::flag) or [`optional`](Self::optional).
 #[derive(Default)]
 pub struct Query(String);
 

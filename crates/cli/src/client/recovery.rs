@@ -22,9 +22,7 @@ impl Client {
 
 fn advise(failure: Failure) -> Failure {
     match failure.error_code {
-        Some(404) => failure.hint(
-            "the node must run version 0.3.0 or later, and the destination must be registered with 'lockstep cluster create'",
-        ),
+        Some(404) => failure.hint("the destination must be registered with 'lockstep cluster create'"),
         _ if failure.is_in_doubt => failure.hint("it is safe to run the command again"),
         _ => failure,
     }

@@ -8,10 +8,15 @@ use super::*;
 
 /// Starts a fake node that returns this response to every request, and returns its address.
 fn node(status: &'static str, body: &'static str) -> String {
+    node_with(vec![(status, body)])
+}
+
+/// Works like [`node`], with responses that take turns.
+fn node_with(responses: Vec<(&'static str, &'static str)>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = listener.local_addr().expect("an address").to_string();
     std::thread::spawn(move || {
-        for stream in listener.incoming() {
+        for (stream, (status, body)) in listener.incoming().zip(responses.iter().cycle()) {
             let Ok(mut stream) = stream else { return };
             let _ = stream.read(&mut [0; 4_096]);
             let length = body.len();
@@ -72,14 +77,24 @@ fn names_are_escaped_as_one_path_segment() {
 
 #[test]
 fn a_response_keeps_the_fields_and_states_of_a_newer_node() {
-    let page = r#"{"data":[{"name":"east","cluster_id":"e","state":"NEWER","configs":[],"added":1}]}"#;
+    let page = r#"{"data":[{"name":"east","cluster_id":"e","state":"NEWER","configs":[],"capabilities":[],"added":1}]}"#;
     let clusters = Client::new(&[node("200 OK", page)]).clusters().expect("a list");
     assert_eq!(clusters[0].state.name(), "NEWER");
     assert_eq!(clusters.json, serde_json::from_str::<Value>(page).expect("JSON")["data"]);
 }
 
 #[test]
-fn a_query_omits_what_is_unset_because_an_older_node_would_refuse_it() {
+fn a_failed_batch_keeps_the_results_of_the_earlier_ones() {
+    let done = r#"{"data":[{"mirror_topic_name":"a","partition_level_truncation_data":[]}]}"#;
+    let url = node_with(vec![("200 OK", done), ("409 Conflict", r#"{"error_code":409,"message":"no"}"#)]);
+    let (link, topics) = (LinkName::new("l", "west"), vec!["a".to_owned(); 1_001]);
+    let rows = Client::new(&[url]).alter_named_mirrors(&link, MirrorAction::Pause, &topics, false);
+    let errors = Vec::from_iter(rows.expect("rows").body.into_iter().map(|row| row.error_message));
+    assert_eq!(errors, [None, Some("no".to_owned())]);
+}
+
+#[test]
+fn a_query_omits_what_is_unset() {
     let query = Query::dry_run(false).flag("half", false).optional("a", None).optional("b", Some("x&y"));
     assert_eq!(query.to_string(), "?validate_only=false&b=x%26y");
 }

@@ -12,8 +12,6 @@ use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction,
 use crate::failure::Failure;
 use crate::{output, protection};
 
-/// The error code for a route that the node does not have. A missing link has another code.
-const UNKNOWN_ROUTE: u32 = 404;
 const INVALID_FIELD: u32 = 40002;
 /// The topic may be a mirror that has stopped, and that the fleet no longer lists.
 const TOPIC_EXISTS: &str = "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' \
@@ -96,15 +94,17 @@ fn send_mirror(
         .unwrap_or_default();
     warn(step, &row.warnings);
     // Only the dry run of a stop is assessed.
-    if step.verb.is_stop() && row.protection.is_some() {
+    if step.verb.is_stop()
+        && let Some(assessed) = &row.protection
+    {
         output::print_message(&format!("{step}:"));
-        protection::print(row.protection.as_ref());
+        protection::print(assessed);
     }
     row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
-/// Creates mirrors of one link with one request. Returns `None` if each needs its own request, because the node is too
-/// old or one of them is malformed.
+/// Creates mirrors of one link with one request. Returns `None` if each needs its own request, because one of
+/// them is malformed.
 pub fn create_mirrors(
     client: &Client,
     link: &LinkName,
@@ -124,7 +124,7 @@ pub fn create_mirrors(
             );
         }
         Ok(_) => Failure::new("the node's response does not have one result for each mirror"),
-        Err(failure) if matches!(failure.error_code, Some(UNKNOWN_ROUTE | INVALID_FIELD)) => return None,
+        Err(failure) if failure.error_code == Some(INVALID_FIELD) => return None,
         Err(failure) => failure,
     };
     Some(vec![Err(failure); steps.len()])

@@ -268,7 +268,7 @@ fn mirrors_are_created_in_sets_and_a_refused_one_is_not_paused() {
 }
 
 #[test]
-fn an_older_node_gets_new_mirrors_concurrently_between_the_steps_of_their_link() {
+fn a_malformed_set_of_mirrors_is_sent_concurrently_between_the_steps_of_their_link() {
     let more: String =
         (0..CONCURRENT_REQUESTS_MAX).map(|n| format!("  - {{topic: t{n}, state: paused}}\n")).collect();
     let plan = Plan::new(&state(&(FILE.to_owned() + &more)), &State::default(), PRUNE);

@@ -61,8 +61,7 @@ impl CopyWait {
 
 /// Returns the progress, or the reason why waiting cannot succeed.
 fn checked(row: &LinkRow) -> Result<&CopyProgress, String> {
-    let progress =
-        row.copy_progress.as_ref().ok_or("the node's version does not report the progress of a copy")?;
+    let progress = &row.copy_progress;
     if matches!(row.link_state, LinkState::Failed | LinkState::Paused) {
         return Err(format!("the link is {}", row.link_state));
     }
@@ -82,6 +81,6 @@ fn share(progress: &CopyProgress) -> Share {
 
 /// Returns the line of `link describe` while a copy runs.
 pub fn field(row: &LinkRow) -> Option<(&'static str, String)> {
-    let progress = row.copy_progress.as_ref().filter(|progress| progress.running)?;
-    Some(("Copy", format!("{} {}", share(progress).bar(), progress.summary)))
+    let progress = &row.copy_progress;
+    progress.running.then(|| ("Copy", format!("{} {}", share(progress).bar(), progress.summary)))
 }

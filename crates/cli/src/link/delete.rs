@@ -56,7 +56,7 @@ impl Delete {
         let not_stopped: Vec<&MirrorRow> =
             rows.iter().filter(|row| row.mirror_status != MirrorStatus::Stopped).collect();
         if !not_stopped.is_empty() {
-            crate::protection::print(client.link(&link)?.protection.as_ref());
+            crate::protection::print(&client.link(&link)?.protection);
         }
         if dry_run {
             let found = client.delete_link(&link, deletion, true)?;
@@ -87,7 +87,7 @@ impl Delete {
 
 /// Prints the warnings of a dry run if the link syncs schemas. Otherwise they only repeat the planned actions.
 fn warn_of_schemas(row: &LinkRow) {
-    if row.protection.as_ref().is_some_and(|protection| protection.schemas.is_some()) {
+    if row.protection.schemas.is_some() {
         output::warn(&row.warnings);
     }
 }
@@ -136,7 +136,7 @@ pub fn prompt(link: &str, cluster: &str, not_stopped: &[&MirrorRow]) -> String {
 
 fn planned_action(row: &MirrorRow, texts: stop::StopTexts) -> String {
     match is_set_up(row) {
-        true => format!("fail over {}", texts.with_lag(row).annotated()),
+        true => format!("fail over {}", texts.with_loss(row).annotated()),
         false => format!("remove {} (not set up yet)", row.mirror_topic_name),
     }
 }

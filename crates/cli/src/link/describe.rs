@@ -12,7 +12,7 @@ use crate::protection;
 
 pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
     let destination = &row.destination_cluster;
-    let mut fields = protection::fields_with_checklist(row.protection.as_ref());
+    let mut fields = protection::fields_with_checklist(&row.protection);
     fields.extend(copy_progress::field(row));
     fields.extend([
         ("Name", row.link_name.clone()),
@@ -20,7 +20,7 @@ pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
         ("Source", format!("{} (Kafka cluster id {})", source(row), row.source_cluster_id)),
         ("Destination", format!("{destination} (Kafka cluster id {})", row.destination_cluster_id)),
         ("State", row.link_state.to_string()),
-        ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
+        ("Health", output::health(&row.health, row.health_reason.as_ref())),
     ]);
     if row.link_error != LinkError::NoError || row.link_error_message.is_some() {
         let message = row.link_error_message.as_deref().unwrap_or_default();
@@ -29,7 +29,7 @@ pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
     let counts =
         Vec::from_iter(row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category)));
     fields.push(("Mirror topics", or_dash((!counts.is_empty()).then(|| counts.join(", ")))));
-    if row.health_counts.iter().any(|count| Some(&count.health) != row.health.as_ref()) {
+    if row.health_counts.iter().any(|count| count.health != row.health) {
         fields.push(("Topic health", health_counts(row)));
     }
     fields.extend(row.manager.clone().map(|node| ("Manager", node)));
@@ -51,7 +51,7 @@ pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
 fn is_shown(row: &LinkRow, config: &LinkConfigRow) -> bool {
     let switches =
         [AUTO_CREATE_ENABLE.name, OFFSET_SYNC_ENABLE.name, ACL_SYNC_ENABLE.name, SCHEMA_SYNC_ENABLE.name];
-    let has_checklist = row.protection.as_ref().and_then(protection::checklist).is_some();
+    let has_checklist = protection::checklist(&row.protection).is_some();
     let is_in_checklist = has_checklist && switches.contains(&config.name.as_str());
     config.source != ConfigSource::DefaultConfig && config.name != SOURCE_CLUSTER && !is_in_checklist
 }

@@ -363,9 +363,9 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
                 false => row.topic_names.len().to_string(),
             },
             if row.link_error == LinkError::NoError { "-".to_owned() } else { row.link_error.to_string() },
-            output::health(row.health.as_ref(), row.health_reason.as_ref()),
+            output::health(&row.health, row.health_reason.as_ref()),
         ]
     });
     let header = vec!["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"];
-    super::protection::table(header, cells.collect(), rows.iter().map(|row| row.protection.as_ref()))
+    super::protection::table(header, cells.collect(), rows.iter().map(|row| &row.protection))
 }

@@ -20,7 +20,7 @@ pub struct SelectionFlags {
 }
 
 impl SelectionFlags {
-    /// Returns `None` without any flag, because an older node refuses a selection.
+    /// Returns `None` without any flag, because a request with a selection also asks for a plan.
     pub fn to_request(&self, all: bool) -> Option<Selection> {
         let list = |globs: &Option<Vec<String>>| -> Option<Vec<String>> {
             Some(globs.as_ref()?.iter().map(|glob| glob.trim().to_owned()).collect())

@@ -77,12 +77,12 @@ impl SyncOffsets {
 /// An unknown group fails the command, but only after the others were reset.
 fn reset_groups(
     groups: Vec<String>,
-    reset: impl Fn(String) -> Result<Option<ResetResult>, Failure>,
+    reset: impl Fn(String) -> Result<ResetResult, Failure>,
 ) -> Result<(), Failure> {
     let mut unknown = Vec::new();
     for group in groups {
         match reset(group.clone())? {
-            Some(ResetResult { is_unknown_group: true, .. }) => unknown.push(printable(&group)),
+            ResetResult { is_unknown_group: true, .. } => unknown.push(printable(&group)),
             result => print_message(&reset_message(&printable(&group), result)),
         }
     }
@@ -94,13 +94,13 @@ fn reset_groups(
         .hint("check the name with 'kafka-consumer-groups.sh --list' at the destination"))
 }
 
-fn reset_message(group: &str, result: Option<ResetResult>) -> String {
+fn reset_message(group: &str, result: ResetResult) -> String {
     match result {
-        Some(ResetResult { found_offsets: 0, .. }) => format!(
+        ResetResult { found_offsets: 0, .. } => format!(
             "Nothing was reset: consumer group '{group}' has no committed offset in the link's running mirrors. If \
              you expected any, check the group's name."
         ),
-        Some(ResetResult { removed_offsets: removed @ 1.., .. }) => format!(
+        ResetResult { removed_offsets: removed @ 1.., .. } => format!(
             "Reset group '{group}', and removed {} that the source does not have.",
             output::counted(removed, "offset")
         ),
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn the_reset_of_an_unknown_group_fails() {
         let reset =
-            |group: String| Ok(Some(ResetResult { is_unknown_group: group == "tpyo", ..Default::default() }));
+            |group: String| Ok(ResetResult { is_unknown_group: group == "tpyo", ..Default::default() });
         assert!(reset_groups(vec!["app".into()], reset).is_ok());
         assert!(reset_groups(vec!["tpyo".into(), "app".into()], reset).is_err());
     }
@@ -327,13 +327,10 @@ mod tests {
     #[test]
     fn a_reset_says_what_it_has_found() {
         let message = |found_offsets, removed_offsets| {
-            reset_message(
-                "app",
-                Some(ResetResult { found_offsets, removed_offsets, is_unknown_group: false }),
-            )
+            reset_message("app", ResetResult { found_offsets, removed_offsets, is_unknown_group: false })
         };
         assert!(message(0, 0).starts_with("Nothing was reset"));
         assert!(message(2, 1).contains("removed 1 offset "));
-        assert_eq!(message(2, 0), reset_message("app", None));
+        assert!(message(2, 0).ends_with("synced from the source again."));
     }
 }

@@ -223,7 +223,8 @@ mod tests {
         let plan = serde_json::json!({
             "link_name": "l", "destination_cluster": "west", "source_topic_name": "t", "mirror_topic_name": "t",
             "num_partitions": 1, "configs": [], "partitions": [], "offsets_to_fill": 1_i64 << 40, "fill_seconds": 172_800,
-            "offsets_to_mirror": 0, "adopts_existing": false,
+            "offsets_to_mirror": 0, "adopts_existing": false, "configs_left_out": [], "weaker_guarantees": [],
+            "warnings": [], "holes_seconds_max": 0,
         });
         let filled: MirrorPlanBody = serde_json::from_value(plan).expect("a plan");
         assert!(needs_confirmation(&filled) && to_fill(&filled).ends_with("2days"));

@@ -60,7 +60,7 @@ pub fn table(rows: &[MirrorRow]) -> String {
             },
             or_unknown(total_lag(&row.mirror_lags)),
             or_dash(error),
-            output::health(row.health.as_ref(), row.health_reason.as_ref()),
+            output::health(&row.health, row.health_reason.as_ref()),
         ]
     });
     let mut cells: Vec<Vec<String>> = cells.collect();
@@ -71,7 +71,7 @@ pub fn table(rows: &[MirrorRow]) -> String {
             row.remove(1);
         }
     }
-    protection::table(header, cells, rows.iter().map(|row| row.protection.as_ref()))
+    protection::table(header, cells, rows.iter().map(|row| &row.protection))
 }
 
 /// Returns the total lag of all partitions, or `None` if any partition's lag is unknown.
@@ -79,25 +79,18 @@ pub fn total_lag(rows: &[LagRow]) -> Option<i64> {
     rows.iter().map(|row| row.lag).sum()
 }
 
-/// Returns the total lag when the source last responded, and the earliest time at which a partition's lag was
-/// last known.
-pub fn last_known_lag(rows: &[LagRow]) -> Option<(i64, &str)> {
-    let lag = rows.iter().map(|row| row.last_known_lag).sum::<Option<i64>>()?;
-    Some((lag, rows.iter().filter_map(|row| row.last_known_at.as_deref()).min()?))
-}
-
 /// Returns the mirror's assessment, without the advice to run the command that shows it.
-fn own_protection(row: &MirrorRow) -> Option<Protection> {
+fn own_protection(row: &MirrorRow) -> Protection {
     let command = format!("'lockstep mirror describe {} --link {}'", row.mirror_topic_name, row.link_name);
-    let mut assessed = row.protection.clone()?;
+    let mut assessed = row.protection.clone();
     for risk in &mut assessed.risks {
-        risk.fix = if risk.code() == ProblemKind::MirrorFailed.code() {
+        risk.fix = if risk.code == ProblemKind::MirrorFailed.code() {
             "The details are below.".to_owned()
         } else {
             risk.fix.replace(&command, "The text below")
         };
     }
-    Some(assessed)
+    assessed
 }
 
 pub fn describe(row: &MirrorRow) -> String {
@@ -107,7 +100,7 @@ pub fn describe(row: &MirrorRow) -> String {
         ("Link", row.link_name.clone()),
         ("Status", row.mirror_status.to_string()),
         ("Since", times::with_age(&output::time(row.state_time_ms))),
-        ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
+        ("Health", output::health(&row.health, row.health_reason.as_ref())),
         ("Lag", or_unknown(total_lag(&row.mirror_lags))),
     ];
     if row.mirror_topic_error != MirrorTopicError::NoError {
@@ -123,7 +116,7 @@ pub fn describe(row: &MirrorRow) -> String {
             .as_ref()
             .map(|_| ("After the stop", "the source topic becomes a mirror of this topic".to_owned())),
     );
-    fields.extend(row.stop_result.as_ref().map(|_| ("Result", super::stop::stop_summary(row))));
+    fields.extend(row.stop_result.as_ref().map(|result| ("Result", super::stop::stop_summary(row, result))));
     if row.mirror_layout.is_some() {
         fields.push(("Partitions", super::layout::partitions(row)));
         fields.push(("Replicas", super::layout::replicas(row.mirror_layout, row.source_layout, "unknown")));
@@ -160,7 +153,7 @@ pub fn describe(row: &MirrorRow) -> String {
         ]
     });
     let header = ["PARTITION", "STATE", "SOURCE END", "MIRROR END", "LAG", "GUARDED", "NODE", "DETAILS"];
-    fields.splice(0..0, protection::fields(own_protection(row).as_ref()));
+    fields.splice(0..0, protection::fields(&own_protection(row)));
     format!("{}\n\n{}", output::fields(&fields), output::table(&header, cells))
 }
 
@@ -213,8 +206,8 @@ fn partition_details(lag: &LagRow) -> String {
     let health = lag
         .health_reason
         .as_ref()
-        .filter(|_| error.is_none() && (open.is_none() || lag.health != Some(Health::Waiting)));
-    let health = health.map(|reason| output::health(lag.health.as_ref(), Some(reason)));
+        .filter(|_| error.is_none() && (open.is_none() || lag.health != Health::Waiting));
+    let health = health.map(|reason| output::health(&lag.health, Some(reason)));
     let parts: Vec<String> =
         error.into_iter().chain(health).chain(retry).chain(filling).chain(open).collect();
     or_dash(Some(parts.join(", ")).filter(|text| !text.is_empty()))

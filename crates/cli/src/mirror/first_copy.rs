@@ -83,7 +83,7 @@ fn assess(row: &MirrorRow, plan: &[PlannedPartition]) -> FirstCopy {
     for planned in plan {
         let Some(end) = lags.get(&planned.partition).and_then(|lag| lag.mirror_end_offset) else {
             let reason = row.waiting_for.as_deref().map(|what| format!("waiting for {what}"));
-            let health = || output::health(row.health.as_ref(), row.health_reason.as_ref());
+            let health = || output::health(&row.health, row.health_reason.as_ref());
             return FirstCopy::Running(None, reason.unwrap_or_else(health));
         };
         let to_copy = (planned.source_end_offset - planned.first_offset).max(0);

@@ -49,7 +49,7 @@ impl TopicLine {
 
     /// Adds the loss, whose last known lag then follows the text. With `may_abridge`, the risks are the line's kind.
     pub fn assessed(self, Protection { loss, risks, .. }: &Protection, may_abridge: bool) -> Self {
-        let risks = risks.iter().map(|risk| risk.code().to_owned()).collect();
+        let risks = risks.iter().map(|risk| risk.code.clone()).collect();
         let kind = Kind::Assessed { risks, has_loss: loss.offsets.map(|offsets| offsets > 0) };
         Self { kind: may_abridge.then_some(kind), loss: loss.clone(), ..self }
     }

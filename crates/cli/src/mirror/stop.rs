@@ -9,13 +9,11 @@ use api_model::limits::REVIEW_NAMES_MAX;
 use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel, StopResult};
 use clap::Args;
 
-use super::display::{last_known_lag, total_lag};
 use super::shared_lines::{TopicLine, share};
 pub use super::stop_wait::{Refusals, Reporting, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message};
 use crate::client::{LinkName, MirrorAction, Received};
-use crate::output::or_unknown;
-use crate::{protection, times};
+use crate::protection;
 
 const MOVE_CLIENTS: &str = "Stop the clients, then change their address, then start them. Without a restart, they can \
      lose or repeat records.";
@@ -111,7 +109,7 @@ impl Stop {
             }
             let fields = match assessed.level {
                 ProtectionLevel::Unprotected => Vec::new(),
-                _ if verbose => protection::fields(Some(&assessed)),
+                _ if verbose => protection::fields(&assessed),
                 _ if awaits_result && yes && matches!(action, MirrorAction::Failover) => {
                     protection::exceptions_beside_outage(&assessed)
                 }
@@ -215,24 +213,9 @@ impl StopTexts {
         format!("{} {}", loss.amount("offset"), self.lag)
     }
 
-    pub fn with_lag(&self, row: &MirrorRow) -> TopicLine {
-        let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
-        let fillers = super::fillers::preview(row, self.fillers);
-        if let Some(assessed) = &row.protection {
-            return TopicLine::new(topic, self.loss(assessed) + &fillers).assessed(assessed, false);
-        }
-        // A node of an older version reports only the lag.
-        let text = match (total_lag(lags), last_known_lag(lags)) {
-            (None, Some((lag, at))) => {
-                format!(
-                    "an unknown number of offsets {}; the last known lag was {lag} {}{fillers}",
-                    self.lag,
-                    times::when(at)
-                )
-            }
-            (lag, _) => format!("{} offsets {}{fillers}", or_unknown(lag), self.lag),
-        };
-        TopicLine::new(topic, text)
+    pub fn with_loss(&self, row: &MirrorRow) -> TopicLine {
+        let text = self.loss(&row.protection) + &super::fillers::preview(row, self.fillers);
+        TopicLine::new(&row.mirror_topic_name, text).assessed(&row.protection, false)
     }
 }
 
@@ -279,39 +262,26 @@ pub fn abbreviated_list(descriptions: &[String]) -> String {
 }
 
 /// Describes which records a STOPPED topic has, and any problems that occurred during its stop.
-pub(super) fn stop_summary(row: &MirrorRow) -> String {
-    let lost = match (&row.stop_result, total_lag(&row.mirror_lags)) {
-        (Some(result), _) => match &row.protection {
-            Some(assessed) => protection::with_relative_time(&result.summary, &assessed.loss),
-            None => result.summary.clone(),
-        },
-        // A node of an older version reports only the lag.
-        (None, Some(lost)) => format!("the last {lost} offsets of the source were not mirrored"),
-        (None, None) => {
-            "the source did not respond, so the number of records that were not mirrored is unknown"
-                .to_owned()
-        }
-    };
-    with_transition_errors(lost, row)
+pub(super) fn stop_summary(row: &MirrorRow, result: &StopResult) -> String {
+    with_transition_errors(protection::with_relative_time(&result.summary, &row.protection.loss), row)
 }
 
 /// Appends the problems of the stop, without its routine notes.
 pub(super) fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
-    let notes = row.protection.as_ref().map(|assessed| assessed.notes.as_slice()).unwrap_or_default();
     row.mirror_state_transition_errors
         .iter()
-        .filter(|error| !notes.contains(&error.error_message))
+        .filter(|error| !row.protection.notes.contains(&error.error_message))
         .fold(summary, |text, error| format!("{text}; {}", error.error_message))
 }
 
 /// Returns the result of a STOPPED topic.
 pub(super) fn stopped_line(row: &MirrorRow, is_verbose: bool) -> TopicLine {
-    let line = |text: String| TopicLine::new(&row.mirror_topic_name, format!("is STOPPED; {text}"));
-    let Some(assessed) = &row.protection else { return line(stop_summary(row)) };
-    let Some(result @ StopResult { outcome: Some(outcome), .. }) = &row.stop_result else {
-        return line(stop_summary(row));
+    let line = |text| TopicLine::new(&row.mirror_topic_name, text);
+    let Some(result) = &row.stop_result else {
+        return line(with_transition_errors("is STOPPED".into(), row));
     };
-    let mut text = with_transition_errors(outcome.clone(), row);
+    let assessed = &row.protection;
+    let mut text = with_transition_errors(format!("is STOPPED; {}", result.outcome), row);
     if is_verbose {
         text.extend(assessed.notes.iter().map(|note| format!("; {note}")));
     }

@@ -212,11 +212,13 @@ struct OpenTopics {
 impl OpenTopics {
     fn record(&mut self, row: &MirrorRow) {
         let unfinished = row.unfinished_stop.as_ref();
-        let Some(assessed) = &row.protection else { return };
         // The risk of an owed step does not say whether producers need that step.
         let owed_steps = [StepPending.code(), StepRefused.code()];
-        let has_obstacle =
-            assessed.risks.iter().any(|risk| risk.may_prevent_writes() && !owed_steps.contains(&risk.code()));
+        let has_obstacle = row
+            .protection
+            .risks
+            .iter()
+            .any(|risk| risk.may_prevent_writes() && !owed_steps.contains(&risk.code.as_str()));
         if row.stop_result.is_some()
             && !has_obstacle
             && unfinished.is_none_or(|unfinished| unfinished.lacks_only_offsets)
@@ -330,9 +332,8 @@ impl StopProgress {
     }
 }
 
-/// Returns false for the row of an older node, which does not look for obstacles.
 fn accepts_writes(row: &MirrorRow) -> bool {
-    row.stop_result.is_some() && row.protection.is_some() && protection::is_writable(row.protection.as_ref())
+    row.stop_result.is_some() && protection::is_writable(&row.protection)
 }
 
 #[cfg(test)]
@@ -343,18 +344,18 @@ mod tests {
     use crate::tests::{a_mirror, assessed, last_known};
 
     #[test]
-    fn a_topic_is_called_writable_only_after_an_assessment() {
+    fn a_topic_is_called_writable_only_without_an_obstacle() {
         let result = serde_json::json!({
-            "complete": false, "summary": "", "partitions_inside_transaction": [],
+            "complete": false, "summary": "", "outcome": "", "partitions_inside_transaction": [],
             "partitions_maybe_inside_transaction": [],
         });
         let mut row = MirrorRow {
-            protection: None,
+            protection: assessed(last_known(0), &[("WRITES_DENIED", None)]),
             stop_result: serde_json::from_value(result).unwrap(),
             ..a_mirror()
         };
         assert!(!accepts_writes(&row));
-        row.protection = Some(assessed(last_known(0), &[]));
+        row.protection = assessed(last_known(0), &[]);
         assert!(accepts_writes(&row));
 
         let notice = |unfinished_stop| {
@@ -381,7 +382,7 @@ mod tests {
             "partitions_maybe_inside_transaction": [],
         });
         let row = MirrorRow {
-            protection: Some(Protection { notes: vec!["usual".into()], ..assessed(last_known(0), &[]) }),
+            protection: Protection { notes: vec!["usual".into()], ..assessed(last_known(0), &[]) },
             stop_result: serde_json::from_value(result).unwrap(),
             mirror_state_transition_errors: vec![error("usual"), error("odd")],
             ..a_mirror()

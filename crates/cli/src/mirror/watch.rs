@@ -6,7 +6,6 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use api_model::MirrorRow;
-use api_model::states::Health;
 use api_model::text::printable;
 
 use super::display;
@@ -82,7 +81,7 @@ fn document(format: Format, rows: &Received<Vec<MirrorRow>>) -> Result<String, F
 /// Formats the topics that need attention first, so that a short screen shows them. A bar for each running fill
 /// follows.
 fn worst_first(mut rows: Vec<MirrorRow>, size: Size) -> String {
-    let health = |row: &MirrorRow| Health::reported(row.health.as_ref());
+    let health = |row: &MirrorRow| row.health.reported();
     rows.sort_by_key(|row| !health(row).needs_attention());
     let fills = rows.iter().filter_map(|row| {
         let line = format!("{} filling {}", fill(row)?.bar(), printable(&row.mirror_topic_name));
@@ -129,7 +128,7 @@ mod tests {
     fn problems_come_first_and_a_fill_gets_a_bar() {
         let row = |name: &str, health: &str, fills_to| MirrorRow {
             mirror_topic_name: name.into(),
-            health: Some(health.into()),
+            health: health.into(),
             mirror_lags: vec![LagRow { fills_to, ..a_lag() }],
             ..a_mirror()
         };

@@ -139,7 +139,7 @@ pub const API_ERRORS: Family = Family {
             name: "404",
             meaning: "The route or the object does not exist.",
             consequence: "Nothing was changed.",
-            fix: "Check the name in the message. An older node lacks the newer routes.",
+            fix: "Check the name in the message.",
         },
         Code {
             name: "40403",

@@ -96,7 +96,7 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
     let scope = Scope::new(&catalog, link, None);
     let row = |mirror| {
         let mut row = views::mirror(&catalog, link, mirror, &FleetSnapshot::default()).body;
-        row.health = Some("OK".into());
+        row.health = "OK".into();
         row.mirror_lags[0].lag = Some(7);
         row.mirror_lags[0].state = "RUNNING".into();
         row.mirror_lags[0].last_known_lag = Some(7);

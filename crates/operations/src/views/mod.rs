@@ -183,7 +183,7 @@ pub fn link(
             .latest
             .as_ref()
             .map(|latest| link_operation::summary(catalog, link, latest)),
-        copy_progress: Some(copy_progress::of(link, snapshot)),
+        copy_progress: copy_progress::of(link, snapshot),
         manager: link.manager.named().map(|node| node_name(catalog, node)),
         auto_create_ended: link.operations.has_ended_auto_create,
         active_active: catalog.routes().is_active_active(link),
@@ -205,8 +205,8 @@ pub fn link(
         link_state: link_state(link, seen),
         link_error: error,
         link_error_message: message,
-        protection: Some(Facts { catalog, link, snapshot }.of_link().to_row(link)),
-        health: Some(assessed.health),
+        protection: Facts { catalog, link, snapshot }.of_link().to_row(link),
+        health: assessed.health,
         health_reason: assessed.reason,
         health_counts: health_counts.into_iter().rev().map(health_count).collect(),
         tasks: if include_tasks {
@@ -282,7 +282,7 @@ pub fn mirror(
         if row.state == PartitionState::Stopped && is_paused {
             row.state = PartitionState::Paused;
         }
-        row.health = Some(assessed.health);
+        row.health = assessed.health;
         row.health_reason = assessed.reason;
         row.node = node.map(|node| node.name.to_string());
         row.unclean = partition.assignment.as_ref().is_some_and(|a| a.unclean);
@@ -362,10 +362,8 @@ pub fn mirror(
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status,
-        protection: Some(
-            Facts { catalog, link, snapshot }.of_mirror(mirror).to_mirror_row(link, &mirror.name),
-        ),
-        health: Some(assessed.health),
+        protection: Facts { catalog, link, snapshot }.of_mirror(mirror).to_mirror_row(link, &mirror.name),
+        health: assessed.health,
         health_reason: assessed.reason,
         mirror_topic_error: failure.map_or(MirrorTopicError::NoError, |(_, f)| f.error.name().into()),
         mirror_topic_error_message: failure.map(|(index, f)| match mirror.producer {

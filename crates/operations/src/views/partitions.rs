@@ -1,6 +1,6 @@
 //! Builds the row of one mirror partition.
 
-use api_model::states::PartitionState;
+use api_model::states::{Health, PartitionState};
 use api_model::{FilledOffsets, LagRow};
 use assessment::health;
 use assessment::wording::rfc3339;
@@ -25,7 +25,7 @@ pub fn observed(view: PartitionView) -> LagRow {
         mirror_end_offset: view.mirror_end_offset,
         node: None,
         state: view.state.into(),
-        health: Some(assessed.health),
+        health: assessed.health,
         health_reason: assessed.reason,
         guarded: view.guarded,
         unclean: false,
@@ -67,7 +67,7 @@ pub(super) fn unobserved(
         mirror_end_offset: None,
         node: None,
         state,
-        health: None,
+        health: Health::Undetermined,
         health_reason: None,
         guarded: None,
         unclean: false,

@@ -78,7 +78,7 @@ pub fn of(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<StopRe
         sentences.insert(1, lag);
     }
     Some(StopResult {
-        outcome: Some(outcome),
+        outcome,
         complete,
         summary: sentences.join("; "),
         fence_reason,

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use api_model::states::{Health, LinkState, MirrorStatus};
+use api_model::states::{LinkState, MirrorStatus};
 use api_model::{LagRow, MirrorRow, ProblemKind, Protection, ProtectionLevel};
 use assessment::health;
 use assessment::protection::{Assessment, Facts};
@@ -246,7 +246,7 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
     // Without a majority there may be no Raft leader, and the alerts still need these series.
     let reports_fleet = node.fleet_metrics || node.raft.is_leader || !node.reaches_majority;
     if reports_fleet {
-        let health = Health::reported(row.health.as_ref());
+        let health = row.health.reported();
         gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
         gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
         gauges.set(table::TOPIC_PARTITIONS, topic, f64::from(row.num_partitions));

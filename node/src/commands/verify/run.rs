@@ -140,7 +140,7 @@ fn plan(client: &Client, command: &VerifyCommand) -> Result<VerifyPlan, Failure>
         false => None,
     };
     let mirrors = client.mirrors(&found, None)?;
-    let risks = checked.iter().chain(&link.protection).flat_map(|protection| &protection.risks);
+    let risks = checked.iter().chain([&link.protection]).flat_map(|protection| &protection.risks);
     let unmirrored = if is_whole_link { unmirrored(risks, &mirrors) } else { Vec::new() };
     let topics = choose(name, &mirrors, &command.topics)?;
     let cluster = |name: &str| client.cluster(name).map(|row| row.body.configs);
@@ -226,7 +226,10 @@ mod tests {
                 "source_topic_name": format!("{name}-s"), "num_partitions": 1, "mirror_lags": [],
                 "mirror_status": "ACTIVE", "mirror_topic_error": "NO_ERROR",
                 "mirror_topic_error_message": null, "state_time_ms": 0,
-                "mirror_state_transition_errors": [], "waiting_for": null
+                "mirror_state_transition_errors": [], "waiting_for": null,
+                "health": "OK", "gap_fill": "control", "uncleaned_fillers": [], "follower_fillers": [],
+                "deleted_early": [], "keyless_records_skipped": [], "weaker_guarantees": [],
+                "protection": {"level": "PROTECTED", "summary": "", "loss": api_model::Loss::NONE, "risks": []},
             });
             serde_json::from_value(text).expect("a row")
         };

@@ -28,7 +28,7 @@ pub fn running_partitions(row: &MirrorRow) -> BTreeSet<i32> {
         MirrorStatus::PendingStopped => row.promotion_waits == Some(true),
         _ => false,
     };
-    let is_copied = |lag: &&LagRow| is_running && Health::reported(lag.health.as_ref()) <= Health::Degraded;
+    let is_copied = |lag: &&LagRow| is_running && lag.health.reported() <= Health::Degraded;
     row.mirror_lags.iter().filter(is_copied).map(|lag| lag.partition as i32).collect()
 }
 
@@ -39,7 +39,7 @@ pub fn unmirrored<'a>(risks: impl Iterator<Item = &'a Risk>, mirrors: &[MirrorRo
     let mirrored: BTreeSet<&String> = mirrors.iter().map(|row| &row.source_topic_name).collect();
     let mut found: Vec<Unmirrored> = Vec::new();
     for risk in risks {
-        let code = risk.code();
+        let code = risk.code.as_str();
         let has_ended = code == ProblemKind::TopicNotMirrored.code()
             && risk.topic_count > 0
             && risk.topics.iter().filter(|topic| mirrored.contains(topic)).count() as u64 == risk.topic_count;
@@ -59,5 +59,5 @@ pub fn unmirrored<'a>(risks: impl Iterator<Item = &'a Risk>, mirrors: &[MirrorRo
 
 /// Returns the risk that says that the source's topics were not listed, so that any of them may lack a mirror.
 pub fn not_listed(risks: &[Risk]) -> Option<&Risk> {
-    risks.iter().find(|risk| risk.code() == ProblemKind::LossNotChecked.code() && risk.topic_count == 0)
+    risks.iter().find(|risk| risk.code == ProblemKind::LossNotChecked.code() && risk.topic_count == 0)
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use api_model::{LinkOperationRow, OperationState};
+use api_model::LinkOperationRow;
 use clap::Args;
 use serde_json::json;
 
@@ -33,14 +33,8 @@ impl EndsFile {
     pub fn save(&self, link: &str, row: &LinkOperationRow) -> Result<Option<String>, Failure> {
         let Some(file) = &self.ends else { return Ok(None) };
         let name = file.display();
-        let ends = match &row.ends {
-            Some(ends) => ends,
-            None if row.operation.state == OperationState::Done => {
-                let message =
-                    format!("the link has stopped, but {name} was not written, because the node is too old");
-                return Err(Failure::new(message).hint("each mirror has its ends in mirror_end_offset"));
-            }
-            None => return Ok(Some(format!("{name} was not written, because the stop has no result."))),
+        let Some(ends) = &row.ends else {
+            return Ok(Some(format!("{name} was not written, because the stop has no result.")));
         };
         let cut = row.protection.as_ref().and_then(|protection| protection.cut.as_ref());
         let content = json!({
@@ -74,16 +68,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_file_is_written_without_a_result_or_by_an_older_node() {
+    fn no_file_is_written_without_a_result() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("ends.json");
         let file = EndsFile { ends: Some(path.clone()) };
         assert!(file.check().is_ok());
-        let mut row = LinkOperationRow::default();
-        row.operation.state = OperationState::Running;
+        let row = LinkOperationRow::default();
         assert!(matches!(file.save("l", &row), Ok(Some(message)) if message.contains("was not written")));
-        row.operation.state = OperationState::Done;
-        assert!(file.save("l", &row).is_err());
         assert!(!path.exists());
     }
 }

@@ -43,7 +43,7 @@ impl Report {
         }
         let fields = match &assessed {
             Some(assessed) if !self.is_verbose => protection::brief_fields(assessed),
-            Some(assessed) => protection::fields(Some(assessed)),
+            Some(assessed) => protection::fields(assessed),
             None => Vec::new(),
         };
         self.unseen(
@@ -100,7 +100,7 @@ impl Report {
     }
 
     fn details_of_stop(&mut self, row: &LinkOperationRow) -> Vec<String> {
-        let syncs = labelled(protection::sync_fields(row.protection.as_ref())).collect();
+        let syncs = labelled(row.protection.iter().flat_map(protection::sync_fields).collect()).collect();
         [syncs, outcomes::unusual(row), self.exceptions(row)].concat()
     }
 
@@ -170,7 +170,7 @@ fn writable(row: &LinkOperationRow) -> String {
     let topics = counted(row.topics_total, "topic");
     let verb = if count == 1 { "is" } else { "are" };
     let mirrors = if count == 1 { "a mirror" } else { "mirrors" };
-    let state = match protection::is_writable(row.protection.as_ref()) {
+    let state = match row.protection.as_ref().is_none_or(protection::is_writable) {
         true => format!("writable on '{}'", row.destination_cluster),
         false => format!(
             "no longer {mirrors} on '{}'. Read the risks above before clients move",

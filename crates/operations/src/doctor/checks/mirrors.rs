@@ -135,7 +135,7 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     }
     let mut alike: BTreeMap<_, Vec<&MirrorRow>> = BTreeMap::new();
     for row in &facts.mirrors {
-        let health = Health::reported(row.health.as_ref());
+        let health = row.health.reported();
         if health > Health::Ok || row.mirror_status == MirrorStatus::Paused {
             let worst = row
                 .mirror_lags
@@ -299,7 +299,7 @@ fn too_few_for_nodes(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let nodes = scope.catalog.nodes.values().filter(|node| node.state == NodeState::Active).count();
     let is_limited = |row: &&MirrorRow| {
         (row.num_partitions as usize) < nodes
-            && row.health == Some(Health::Ok)
+            && row.health == Health::Ok
             && row.mirror_lags.iter().any(|lag| lag.lag_ms >= Some(BEHIND_FROM_MS))
     };
     let finding = |row: &MirrorRow| {

@@ -36,7 +36,7 @@ pub(super) fn of(
     let destination = &link.destination;
     let mut risks = protection::of_link_stop(facts, operation, &open, true).to_row(link).risks;
     // The steps that are still owed concern other topics, or only consumers.
-    risks.retain(|risk| ![StepPending.code(), StepRefused.code()].contains(&risk.code()));
+    risks.retain(|risk| ![StepPending.code(), StepRefused.code()].contains(&risk.code.as_str()));
     let mut notice = match risks.iter().find(|risk| risk.may_prevent_writes()) {
         Some(risk) => format!(
             "{subject} no longer mirrored to '{destination}', but producers may be refused there: {}.",

@@ -305,7 +305,7 @@ fn an_expired_range_names_the_way_to_skip_it_until_it_is_filled() {
 fn a_long_fill_names_its_duration_and_a_quicker_method() {
     use catalog::FirstCopy;
     let row = |seconds| views::observed(behind(0, |v| v.progress.trend.fill_seconds = Some(seconds)));
-    assert_eq!([600, 601].map(|seconds| row(seconds).health), [Health::Ok, Health::Waiting].map(Some));
+    assert_eq!([600, 601].map(|seconds| row(seconds).health), [Health::Ok, Health::Waiting]);
     assert!(row(4_000).health_reason.unwrap().contains("about 1h 6m more"));
     for (method, policy, first_copy, expected) in [
         ("auto", "compact", None, "--config gap.fill=first-copy'"),

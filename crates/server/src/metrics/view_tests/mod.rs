@@ -62,11 +62,11 @@ fn check_views(kind: ProblemKind, count: usize) {
 /// Checks the protection, the health, the task list and the metrics.
 fn check_link(world: &World, row: Row, is_expected: bool) {
     let link = world.row();
-    let protection = link.protection.unwrap();
+    let protection = link.protection;
     check_risk(&protection, row, world.link.mirrors.len(), is_expected);
     let is_error = is_expected && row.severity == RiskSeverity::Error;
     let is_unhealthy = is_error || matches!(row.kind, SourceUnavailable | ClusterUnusable);
-    assert_eq!(link.health.unwrap().needs_attention(), is_unhealthy, "{:?}", link.health_reason);
+    assert_eq!(link.health.needs_attention(), is_unhealthy, "{:?}", link.health_reason);
     if is_expected && world.link.operations.latest.is_none() {
         assert_eq!(protection.level == ProtectionLevel::AtRisk, is_error);
         assert_eq!(protection.level == ProtectionLevel::Protected, row.severity == RiskSeverity::Notice);
@@ -128,7 +128,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
 }
 
 fn top_level(world: &World) -> Vec<String> {
-    let risks = world.row().protection.unwrap().risks;
+    let risks = world.row().protection.risks;
     risks.into_iter().filter(|risk| risk.is_exception()).map(|risk| risk.code).collect()
 }
 
@@ -138,7 +138,8 @@ fn deleted_source_topics_are_one_problem_and_hide_no_other() {
         let mut world = World::new(count);
         arrange(&mut world, OffsetsOld);
         world.add_problems(OFFSET_SYNC, |topic| Problem::of_topic(Failed, topic, "it is gone"));
-        let parked = json!({"partition": 0, "state": "PARKED", "error": "SOURCE_TOPIC_MAY_BE_DELETED"});
+        let parked = json!({"partition": 0, "state": "PARKED", "error": "SOURCE_TOPIC_MAY_BE_DELETED",
+            "health": "UNKNOWN", "unclean": false});
         world.report = serde_json::from_value(json!({"partitions": [parked]})).unwrap();
         assert_eq!(top_level(&world), ["SOURCE_TOPIC_MISSING"]);
         arrange(&mut world, SourceTopicMissing);
@@ -163,7 +164,8 @@ fn a_deleted_source_topic_has_a_fix_and_says_what_it_holds_back() {
         world.dry_run().risks.into_iter().find(|risk| risk.code == "SOURCE_TOPIC_MISSING").unwrap()
     };
     let mut world = World::new(1);
-    let parked = json!({"partition": 0, "state": "PARKED", "error": "SOURCE_TOPIC_MAY_BE_DELETED"});
+    let parked = json!({"partition": 0, "state": "PARKED", "error": "SOURCE_TOPIC_MAY_BE_DELETED",
+            "health": "UNKNOWN", "unclean": false});
     world.report = serde_json::from_value(json!({"partitions": [parked]})).unwrap();
     assert!(missing(&world).fix.contains(FIX));
     assert!(!missing(&world).message.contains(HELD));
@@ -231,13 +233,13 @@ fn a_link_is_on_standby_only_while_its_opposite_mirrors() {
             &mut world,
             Link { source_cluster_id: "west".into(), destination_cluster_id: "east".into(), ..opposite.link },
         );
-        assert_eq!(world.row().protection.unwrap().standby_for.is_some(), is_standby);
+        assert_eq!(world.row().protection.standby_for.is_some(), is_standby);
         assert!(!is_standby || top_level(&world).is_empty());
         assert!(world.metrics().contains(&format!("lockstep_link_standby{{}} {}", u8::from(is_standby))));
         let finding =
             world.doctor(None).findings.into_iter().find(|finding| finding.check == "mirrors").unwrap();
         assert_eq!(finding.severity == Severity::Ok, is_standby);
         arrange(&mut world, SourceUnavailable);
-        assert_eq!(world.row().health.unwrap().needs_attention(), !is_standby);
+        assert_eq!(world.row().health.needs_attention(), !is_standby);
     }
 }

@@ -53,7 +53,8 @@ fn only_a_failover_of_all_mirrors_is_consistent_and_gains_the_staged_records() {
 #[test]
 fn a_parked_partition_withdraws_the_forecast() {
     let mut case = Case::sealed();
-    case.report = json!({"partitions": [{"partition": 0, "state": "PARKED"}]});
+    case.report =
+        json!({"partitions": [{"partition": 0, "state": "PARKED", "health": "UNKNOWN", "unclean": false}]});
     assert!(case.at(0).cut.unwrap().reason.unwrap().contains("a-changelog[0] is parked"));
 }
 
@@ -100,7 +101,7 @@ fn a_result_counts_the_ranges_as_lost_and_waits_for_all_mirrors() {
     case.land();
     let row = views::mirror(&case.catalog, &case.link, &case.link.mirrors["b"], &case.snapshot()).body;
     let result = row.stop_result.unwrap();
-    let found = row.protection.unwrap();
+    let found = row.protection;
     assert_eq!(
         (found.loss.offsets, row.mirror_lags[0].lag, &*found.risks[0].kind),
         (Some(4), Some(4), "RECORDS_LEFT_OUT")

@@ -27,7 +27,7 @@ fn check_loss(mut case: Case, mirror_end: i64, start: i64, expired: u64) {
             vec![StoppedPartition { records_end: mirror_end, log_end: mirror_end, source_end }];
         let mirror = case.first().clone();
         let row = views::mirror(&case.catalog, &case.link, &mirror, &case.snapshot()).body;
-        let loss = row.protection.unwrap().loss;
+        let loss = row.protection.loss;
         assert_eq!((loss.offsets_min, loss.offsets_expired), (100, expired));
         assert_eq!(row.mirror_lags[0].lag, source_end.and(Some(100)));
     }
@@ -60,7 +60,7 @@ fn offsets_that_expire_during_a_pause_count_as_expired_unless_they_are_a_prefix(
 fn a_topic_is_copied_only_once_it_is_measured_and_active() {
     let mut case = Case::new(&["a", "b"], &[]);
     let shown = |case: &Case| {
-        let row = views::link(&case.catalog, &case.link, &case.snapshot(), false).body.copy_progress.unwrap();
+        let row = views::link(&case.catalog, &case.link, &case.snapshot(), false).body.copy_progress;
         format!("{} {}% {}", row.running, row.percent, row.summary)
     };
     assert_eq!(shown(&case), "false 0% 0 of 2 topics copied, 2 not measured");

@@ -121,9 +121,9 @@ impl Case {
     #[track_caller]
     fn check(&self, level: ProtectionLevel, health: &str, offsets: Option<i64>) -> Protection {
         let row = views::link(&self.catalog, &self.link, &self.snapshot(), false).body;
-        let found = row.protection.unwrap();
+        let found = row.protection;
         assert_eq!(
-            (found.level, row.health.unwrap().name(), found.loss.offsets),
+            (found.level, row.health.name(), found.loss.offsets),
             (level, health, offsets),
             "{found:#?}"
         );
@@ -279,10 +279,10 @@ fn a_lag_is_exact_only_after_the_logs_were_compared() {
     for (state, exact) in [("RUNNING", Some(20)), ("CHECKING", None)] {
         let mut case = Case::new(&["a"], &[]);
         case.report = json!({"partitions": [
-            {"partition": 0, "state": state, "lag": 20, "source_end_offset": 130, "mirror_end_offset": 110}
+            {"partition": 0, "state": state, "lag": 20, "source_end_offset": 130, "mirror_end_offset": 110,
+                "health": "UNKNOWN", "unclean": false}
         ]});
-        let loss =
-            views::link(&case.catalog, &case.link, &case.snapshot(), false).body.protection.unwrap().loss;
+        let loss = views::link(&case.catalog, &case.link, &case.snapshot(), false).body.protection.loss;
         assert_eq!((loss.offsets, loss.offsets_min), (exact, 20), "{state}");
     }
 }
@@ -294,7 +294,8 @@ fn foreign_records_do_not_count_as_mirrored() {
         case.first().partitions[0].failure =
             Some(Failure { error: MirrorError::ForeignWrite, offset: 10, message: String::new(), at_ms: 1 });
         case.report = json!({"partitions": [
-            {"partition": 0, "state": "STOPPED", "lag": lag, "source_end_offset": source_end, "mirror_end_offset": 110}
+            {"partition": 0, "state": "STOPPED", "lag": lag, "source_end_offset": source_end, "mirror_end_offset": 110,
+                "health": "UNKNOWN", "unclean": false}
         ]});
         assert_eq!(
             case.check(AtRisk, "FAILED", None).summary,
