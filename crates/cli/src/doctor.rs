@@ -9,7 +9,8 @@ use serde_json::json;
 
 use super::client::Received;
 use super::failure::Failure;
-use super::{Remote, Scope, link, output, protection, terminal};
+use super::terminal::{self, fit};
+use super::{Remote, Scope, link, output, protection};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -108,14 +109,14 @@ fn show(report: &DoctorReport) -> String {
         .partition(|finding| finding.severity < Severity::Warning && finding.advice.is_none());
     let row = |finding: &&Finding| {
         let start = format!("{:13}{:14}", label(finding.severity), printable(&finding.check));
-        wrap(&start, &" ".repeat(start.len()), &finding.message)
+        paragraph(&start, &" ".repeat(start.len()), &finding.message)
     };
     let (passed, unchecked): (Vec<_>, Vec<_>) =
         brief.into_iter().partition(|finding| finding.severity == Severity::Ok);
     let headline = report.protection.as_ref().map(protection::headline);
-    let headline = headline.map(|text| wrap("Protection: ", INDENT, &text)).unwrap_or_default();
+    let headline = headline.map(|text| paragraph("Protection: ", INDENT, &text)).unwrap_or_default();
     let mut blocks = vec![
-        headline.clone() + &wrap("Checked ", INDENT, &report.subject),
+        headline.clone() + &paragraph("Checked ", INDENT, &report.subject),
         passed.iter().chain(&unchecked).map(row).collect(),
         capabilities(report),
     ];
@@ -124,7 +125,7 @@ fn show(report: &DoctorReport) -> String {
     );
     blocks.extend(effects(&detailed));
     if detailed.iter().flat_map(|finding| &finding.commands).any(|command| command.starts_with("kafka-")) {
-        blocks.push(wrap("", "", ADMIN_FILES));
+        blocks.push(paragraph("", "", ADMIN_FILES));
     }
     if let (Some(forecast), Some(assessed)) = (&report.failover, &report.protection) {
         blocks.push(headline + &failover(forecast, &assessed.risks));
@@ -148,7 +149,7 @@ fn capabilities(report: &DoctorReport) -> String {
     by_state
         .iter()
         .map(|(state, names)| {
-            wrap("Capabilities ", INDENT, &format!("{}: {}", state.to_lowercase(), names.join(", ")))
+            paragraph("Capabilities ", INDENT, &format!("{}: {}", state.to_lowercase(), names.join(", ")))
         })
         .collect()
 }
@@ -158,16 +159,17 @@ fn effects(findings: &[&Finding]) -> Vec<String> {
     let mut by_cause = BTreeMap::new();
     for finding in findings {
         let Some(cause) = &finding.caused_by else { continue };
-        let text = by_cause.entry(cause).or_insert_with(|| wrap("", "", &format!("Effects of {cause}:")));
-        text.push_str(&wrap("  - ", INDENT, &finding.message));
+        let text =
+            by_cause.entry(cause).or_insert_with(|| paragraph("", "", &format!("Effects of {cause}:")));
+        text.push_str(&paragraph("  - ", INDENT, &finding.message));
     }
     by_cause.into_values().collect()
 }
 
 pub fn problem(finding: &Finding) -> String {
     let mut text =
-        wrap("", INDENT, &format!("{} {}: {}", label(finding.severity), finding.check, finding.message));
-    text.extend(finding.advice.iter().map(|advice| wrap("  > ", INDENT, advice)));
+        paragraph("", INDENT, &format!("{} {}: {}", label(finding.severity), finding.check, finding.message));
+    text.extend(finding.advice.iter().map(|advice| paragraph("  > ", INDENT, advice)));
     text.extend(
         finding
             .commands
@@ -198,7 +200,7 @@ fn failover(forecast: &FailoverForecast, risks: &[Risk]) -> String {
             .obstacles
             .iter()
             .chain(forecast.remarks.iter().filter(|remark| !is_effect(remark)))
-            .map(|line| wrap("  - ", INDENT, line)),
+            .map(|line| paragraph("  - ", INDENT, line)),
     );
     text
 }
@@ -224,20 +226,10 @@ fn count(number: i64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Returns `text` as printable lines. The first line begins with `start`, and the others with `indent`.
-pub fn wrap(start: &str, indent: &str, text: &str) -> String {
+/// Returns `text` as a printable paragraph of a report. The first line begins with `start`, and the others with `indent`.
+pub fn paragraph(start: &str, indent: &str, text: &str) -> String {
     let width = terminal::stdout_size().map_or(WIDTH, |size| size.columns.min(WIDTH));
-    let (mut lines, mut line) = (String::new(), start.to_owned());
-    for (index, word) in printable(text).split(' ').enumerate() {
-        if index > 0 && line.chars().count() + word.chars().count() >= width {
-            lines.push_str(&std::mem::replace(&mut line, indent.to_owned()));
-            lines.push('\n');
-        } else if index > 0 {
-            line.push(' ');
-        }
-        line.push_str(word);
-    }
-    lines + &line + "\n"
+    fit::wrap(start, indent, &printable(text), width) + "\n"
 }
 
 #[cfg(test)]

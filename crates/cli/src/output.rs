@@ -50,9 +50,7 @@ pub fn render(format: Format, data: &Value, human: impl FnOnce() -> String) -> R
 
 /// Writes `text` to stdout as it is. Returns false if the reader has closed the pipe, as `head` does.
 pub fn write_stdout(text: &str) -> Result<bool, Failure> {
-    progress::erase();
-    let mut stdout = io::stdout().lock();
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+    match progress::suspend(|| io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush())) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Failure::new(format!("cannot write to stdout: {error}"))),
@@ -66,9 +64,8 @@ fn printable_lines(text: &str) -> String {
 
 /// Prints a message of one or more lines to stderr.
 pub fn print_message(message: &str) {
-    progress::erase();
     // A failure to write to stderr cannot be reported anywhere.
-    let _ = writeln!(io::stderr().lock(), "{}", printable_lines(message));
+    let _ = progress::suspend(|| writeln!(io::stderr().lock(), "{}", printable_lines(message)));
 }
 
 /// Prints each warning on one line.
@@ -134,12 +131,7 @@ fn aligned(rows: &[Vec<String>]) -> String {
 /// Formats one name and value per line, with the values aligned.
 pub fn fields(rows: &[(&str, String)]) -> String {
     let rows: Vec<(&str, String)> = rows.iter().map(|(name, value)| (*name, printable(value))).collect();
-    if let Some(size) = terminal::stdout_size() {
-        return fit::fields(&rows, size.columns);
-    }
-    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
-    let line = |(name, value): &(&str, String)| format!("{name:width$}{value}").trim_end().to_owned();
-    Vec::from_iter(rows.iter().map(line)).join("\n")
+    fit::fields(&rows, terminal::stdout_size().map_or(usize::MAX, |size| size.columns))
 }
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp.

@@ -43,7 +43,7 @@ pub fn run(
                 let body = match found {
                     Ok(rows) => worst_first(rows.body, size),
                     // The previous list would show a lag that may no longer be true.
-                    Err(failure) => fit::wrap(&outage(&failure), size.columns).join("\n"),
+                    Err(failure) => fit::wrap("", "", &outage(&failure), size.columns),
                 };
                 let now = humantime::format_rfc3339_seconds(SystemTime::now());
                 let title = format!("{now}, every {}. Ctrl-C exits.", humantime::format_duration(interval));

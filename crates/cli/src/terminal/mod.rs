@@ -6,7 +6,6 @@ pub mod fit;
 pub mod progress;
 
 use std::io;
-use std::os::fd::AsFd;
 
 /// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug)]
@@ -17,12 +16,9 @@ pub struct Size {
 
 /// Returns the size of stdout, or `None` if stdout is not a terminal or reports no size.
 pub fn stdout_size() -> Option<Size> {
-    size(io::stdout())
-}
-
-fn size(stream: impl AsFd) -> Option<Size> {
     // Unit tests must not depend on the terminal in which they run.
-    let size = rustix::termios::tcgetwinsize(stream).ok().filter(|size| size.ws_col > 0 && !cfg!(test))?;
+    let size =
+        rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && !cfg!(test))?;
     Some(Size { columns: size.ws_col.into(), rows: size.ws_row.into() })
 }
 

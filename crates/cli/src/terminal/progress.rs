@@ -1,12 +1,11 @@
 //! The progress bar of a long wait. It is one line on stderr, and is drawn only on a terminal.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use api_model::text::printable;
-
-use super::fit;
+use indicatif::{MultiProgress, ProgressStyle};
 
 /// The least time between two drawings. A wait that is shorter shows no bar.
 const REDRAW_AFTER: Duration = Duration::from_millis(400);
@@ -17,13 +16,11 @@ pub const QUIET_TIME: Duration = Duration::from_secs(5);
 /// The least time between the further lines of a stop.
 pub const REPORT_AFTER: Duration = Duration::from_secs(10);
 const CELLS: usize = 20;
-/// The length of the mark that moves while the share of the finished work is unknown.
-const MARK_CELLS: usize = 3;
-/// Moves the cursor to the start of the line and clears the line.
-const CLEAR_LINE: &str = "\r\x1b[2K";
+/// The spinner also turns while the share of the finished work is unknown. The prefix has that share.
+const TEMPLATE: &str = "{spinner} {prefix}{elapsed_precise} {wide_msg}";
 
-/// True while the cursor is on the line of a bar.
-static IS_DRAWN: AtomicBool = AtomicBool::new(false);
+/// The bars on stderr.
+static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
 /// The finished part of some work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +48,7 @@ impl Share {
 
 /// A progress bar. Dropping it erases its line.
 pub struct ProgressBar {
-    started: Instant,
+    bar: indicatif::ProgressBar,
     drawn_at: Instant,
     /// The last line that was printed in place of the bar.
     logged: String,
@@ -60,8 +57,10 @@ pub struct ProgressBar {
 
 impl ProgressBar {
     pub fn start() -> Self {
-        let now = Instant::now();
-        Self { started: now, drawn_at: now, logged: String::new(), log_after: LOG_AFTER }
+        let style =
+            ProgressStyle::with_template(TEMPLATE).expect("the template is valid").tick_chars(r"-\|/ ");
+        let bar = BARS.add(indicatif::ProgressBar::no_length().with_style(style));
+        Self { bar, drawn_at: Instant::now(), logged: String::new(), log_after: LOG_AFTER }
     }
 
     pub fn for_stop(is_verbose: bool) -> Self {
@@ -74,7 +73,7 @@ impl ProgressBar {
 
     /// Works like [`Self::show`]. Without a terminal, it prints the text every few seconds if it has changed.
     pub fn show_or_log(&mut self, share: Option<Share>, text: &str) {
-        if super::size(io::stderr()).is_some() && super::can_redraw() {
+        if !self.bar.is_hidden() {
             self.show(share, text);
         } else if self.should_log(text, Instant::now()) {
             let _ = writeln!(io::stderr().lock(), "{}", printable(text));
@@ -96,36 +95,15 @@ impl ProgressBar {
             return;
         }
         self.drawn_at = Instant::now();
-        let Some(size) = super::size(io::stderr()).filter(|_| super::can_redraw()) else { return };
-        let line = line(share, self.started.elapsed(), text, size.columns);
-        IS_DRAWN.store(true, Ordering::Relaxed);
-        // A failure to write to stderr cannot be reported anywhere.
-        let _ = io::stderr().write_all(format!("{CLEAR_LINE}{line}").as_bytes());
+        self.bar.set_prefix(share.map(|share| share.bar() + " ").unwrap_or_default());
+        self.bar.set_message(printable(text));
+        self.bar.tick();
     }
 }
 
-impl Drop for ProgressBar {
-    fn drop(&mut self) {
-        erase();
-    }
-}
-
-/// Erases the bar, if one is drawn, so that other output starts on an empty line.
-pub fn erase() {
-    if IS_DRAWN.swap(false, Ordering::Relaxed) {
-        let _ = io::stderr().write_all(CLEAR_LINE.as_bytes());
-    }
-}
-
-/// Formats the line. It leaves the last column free, because some terminals wrap when that column is written.
-fn line(share: Option<Share>, elapsed: Duration, text: &str, columns: usize) -> String {
-    let moving = || {
-        let step = (elapsed.as_millis() / REDRAW_AFTER.as_millis()) as usize % (CELLS - MARK_CELLS + 1);
-        format!("[{:-<CELLS$}]", "-".repeat(step) + &"#".repeat(MARK_CELLS))
-    };
-    let (bar, seconds) = (share.map_or_else(moving, Share::bar), elapsed.as_secs());
-    let line = format!("{bar} {}:{:02} {}", seconds / 60, seconds % 60, printable(text));
-    fit::shorten(&line, columns.saturating_sub(1))
+/// Hides the bar while `print` runs, so that its output starts on an empty line.
+pub fn suspend<T>(print: impl FnOnce() -> T) -> T {
+    BARS.suspend(print)
 }
 
 #[cfg(test)]
@@ -135,16 +113,18 @@ mod tests {
     #[test]
     fn a_pipe_gets_few_lines_and_no_repetition() {
         let mut bar = ProgressBar::start();
+        let started = bar.drawn_at;
         let logged = [(1, "a"), (5, "b"), (6, "c"), (60, "b"), (61, "c")]
-            .map(|(second, text)| bar.should_log(text, bar.started + Duration::from_secs(second)));
+            .map(|(second, text)| bar.should_log(text, started + Duration::from_secs(second)));
         assert_eq!(logged, [false, true, false, false, true]);
     }
 
     #[test]
     fn a_stop_names_its_wait_after_five_seconds() {
         let mut bar = ProgressBar::for_stop(false);
+        let started = bar.drawn_at;
         let logged = [(4, "a"), (5, "a"), (14, "b"), (15, "b")]
-            .map(|(second, text)| bar.should_log(text, bar.started + Duration::from_secs(second)));
+            .map(|(second, text)| bar.should_log(text, started + Duration::from_secs(second)));
         assert_eq!(logged, [false, true, false, true]);
     }
 
@@ -157,12 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn the_line_stays_one_printable_line() {
-        let (half, elapsed) = (Some(Share { done: 1, total: 2 }), Duration::from_secs(62));
-        assert_eq!(line(half, elapsed, "a\nb", 80), r"[##########----------]  50% 1:02 a\nb");
-        assert_eq!(
-            line(None, REDRAW_AFTER, "waiting for a node", 37),
-            "[-###----------------] 0:00 waiting…"
-        );
+    fn the_text_of_a_bar_stays_one_printable_line() {
+        let mut bar = ProgressBar::start();
+        bar.drawn_at -= REDRAW_AFTER;
+        bar.show(Some(Share { done: 1, total: 2 }), "a\nb\x1b[2J");
+        assert_eq!(bar.bar.prefix() + &bar.bar.message(), r"[##########----------]  50% a\nb\u{1b}[2J");
     }
 }

@@ -46,7 +46,7 @@ fn problems(survey: &Survey, rows_max: usize) -> String {
     // Most warnings of a link without its grants only repeat that, and the next check shows the others.
     let warnings = if survey.obstacles.contains_key(&Obstacle::Grants) { &[] } else { &survey.warnings[..] };
     let warnings =
-        Vec::from_iter(warnings.iter().map(|warning| doctor::wrap("WARNING link: ", "    ", warning)));
+        Vec::from_iter(warnings.iter().map(|warning| doctor::paragraph("WARNING link: ", "    ", warning)));
     let mut text: String = errors.into_iter().map(doctor::problem).collect();
     let full: String = others.iter().map(|finding| doctor::problem(finding)).collect();
     let full = full + &warnings.concat();
@@ -114,7 +114,7 @@ pub fn verdict(survey: &Survey, file: Option<&Path>, excluding: Option<String>) 
 }
 
 fn row(label: &str, text: &str) -> String {
-    doctor::wrap(&format!("{label:LABEL_WIDTH$}"), &" ".repeat(LABEL_WIDTH), text)
+    doctor::paragraph(&format!("{label:LABEL_WIDTH$}"), &" ".repeat(LABEL_WIDTH), text)
 }
 
 fn summary(survey: &Survey) -> String {

@@ -17,6 +17,7 @@ use tests::wait_until;
 use super::embedded::{Clusters, LIMIT, mirror};
 
 const COLUMNS: usize = 60;
+const ALL_CONFIGS: &str = "lockstep link configuration list east-west --cluster west";
 const TOPIC: &str = "payments.authorizations.europe.v2";
 /// A group id that would set the terminal's title, and its escaped form.
 const GROUP: (&str, &str) = ("app\x1b]0;title\x07", r"app\u{1b}]0;title\u{7}");
@@ -96,10 +97,13 @@ fn check_tables(shell: &Shell<'_>) -> Result<()> {
     for command in ["status", "mirror list", &describe, "link describe east-west", "node list", "events"] {
         let (code, text) = shell.on_terminal(&format!("lockstep {command}"))?;
         ensure!(code == Some(0) && text.lines().count() > 1, "{command}: {text}");
-        ensure!(text.lines().all(|line| line.chars().count() <= COLUMNS), "{command} is too wide:\n{text}");
+        // A command stays on one line, so that it can be copied.
+        let fits = |line: &str| line.chars().count() <= COLUMNS || line.ends_with(ALL_CONFIGS);
+        ensure!(text.lines().all(fits), "{command} is too wide:\n{text}");
+        ensure!(text.contains(ALL_CONFIGS) == command.starts_with("link describe"), "{command}: {text}");
     }
     for command in ["lockstep link list", "lockstep mirror list"] {
-        let (_, text) = shell.on_terminal(command)?;
+        let (_, text) = shell.on_terminal(&format!("stty cols 120; {command}"))?;
         ensure!(text.contains("PROTECTION"), "{command}: {text}");
     }
     let (_, text) = shell.on_terminal("lockstep mirror list | cat")?;
@@ -146,8 +150,9 @@ fn check_group_id(shell: &Shell<'_>, node: &Node, clusters: &Clusters) -> Result
     fs::write(&file, GROUP_SYNC)?;
     node.cli(&["link", "update", LINK, "--config", &file.display().to_string()])?;
     let text = wait_until("the group is listed", LIMIT, || {
-        let (_, text) =
-            shell.on_terminal("lockstep link sync-offsets east-west; lockstep link task list east-west")?;
+        let (_, text) = shell.on_terminal(
+            "stty cols 120; lockstep link sync-offsets east-west; lockstep link task list east-west",
+        )?;
         ensure!(text.contains(GROUP.1) && text.contains("--reset $'app"), "{text:?}");
         Ok(text)
     })?;
@@ -163,9 +168,9 @@ fn check_progress(shell: &Shell<'_>, node: &Node, clusters: &Clusters) -> Result
     ensure!(code == Some(0) && !text.contains(['\x1b', '\r']), "a pipe gets no bar: {text:?}");
     let row = node.mirror_json("west", LINK, "large")?;
     ensure!(row["mirror_lags"][0]["mirror_end_offset"] == 50_010, "--wait returned early: {row:#}");
-    let (code, text) =
-        shell.on_terminal("lockstep verify large --link east-west --max-bytes-per-second 200000")?;
-    ensure!(code == Some(0) && text.contains("% 0:0") && text.contains("\r\x1b[2KTOPIC"), "{text:?}");
+    let (code, text) = shell
+        .on_terminal("stty cols 120; lockstep verify large --link east-west --max-bytes-per-second 200000")?;
+    ensure!(code == Some(0) && text.contains("% 00:00:0") && text.contains("\r\x1b[2KTOPIC"), "{text:?}");
 
     // A promotion waits until the source has been idle for several seconds.
     let (code, text) = shell.on_terminal("lockstep mirror promote large --link east-west --yes --wait=4m")?;
@@ -181,7 +186,7 @@ fn check_watch(shell: &Shell<'_>, node: &mut Node) -> Result<()> {
     ensure!(code == Some(0) && text.lines().count() == 2, "the watch ends with its reader: {text}");
     text.lines().try_for_each(|line| serde_json::from_str::<Vec<Value>>(line).map(drop))?;
 
-    let watch = shell.start("exec lockstep mirror list --watch=500ms")?;
+    let watch = shell.start("stty cols 120; exec lockstep mirror list --watch=500ms")?;
     wait_for_text(&watch, "ACTIVE")?;
     node.kill9()?;
     wait_for_text(&watch, "cannot list the mirror topics")?;
