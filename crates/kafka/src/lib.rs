@@ -12,7 +12,7 @@
 //! - `error` has the error type and Kafka's error codes.
 //! - `config` parses Kafka client configs and resolves references to secrets.
 //! - `keystore` decodes certificates and private keys from PEM, DER, PKCS12 and JKS.
-//! - `text` decodes text files in the encodings that editors use.
+//! - `text` decodes text files, and refuses values that cannot be decoded.
 //!
 //! This crate does not depend on links, mirror topics or Raft.
 

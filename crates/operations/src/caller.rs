@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use kafka::config::access::jaas_reads_from_node;
 use kafka::config::secret::is_reference;
 use serde::{Deserialize, Serialize};
-use settings::validate::lookup::{canonical_name, has_key_form, is_tolerated, trim_name};
+use settings::validate::lookup::{canonical_name, has_key_form, is_tolerated};
 use settings::{link_keys, validate};
 use utoipa::ToSchema;
 
@@ -272,7 +272,7 @@ fn reads_from_node(name: &str, value: &str) -> bool {
     }
     let value = value.trim().to_ascii_lowercase();
     // The given name decides, because `ssl.key.location` takes a path although its stored key does not.
-    let is_path = settings::validate::lookup::takes_path(trim_name(name)) && !value.is_empty();
+    let is_path = settings::validate::lookup::takes_path(name.trim()) && !value.is_empty();
     let name = canonical_name(name);
     // Without its own credentials, a cloud login falls back to those of the node.
     let is_cloud_key = ["sasl.aws.", "sasl.google."].iter().any(|prefix| name.starts_with(prefix));

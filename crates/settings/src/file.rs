@@ -4,18 +4,28 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use kafka::text::decode;
+use kafka::text::{check, decode, decode_pem};
 
 /// The maximum size of a file with settings, keys or certificates. A bundle of all public authorities has
 /// about 200 KiB.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Reads a file with settings, keys or certificates as text. See [`decode`] for the encodings.
+/// Reads a text without comments, such as a token.
 ///
 /// # Errors
-/// Fails if the file cannot be read or is too large.
+/// Fails if the file cannot be read or decoded, or is too large.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    read_bytes(path).map(|bytes| decode(&bytes))
+    let text = decode(&read_bytes(path)?);
+    check(&text).map_err(io::Error::other)?;
+    Ok(text)
+}
+
+/// Works like [`read_text`] for keys or certificates in PEM.
+///
+/// # Errors
+/// Returns the same errors.
+pub fn read_pem(path: &Path) -> io::Result<String> {
+    decode_pem(&read_bytes(path)?).map_err(io::Error::other)
 }
 
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::file::read_text;
+use crate::file::read_pem;
 
 /// The contents of a PEM file, and the flag that names the file.
 #[derive(Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct PemFile {
 impl PemFile {
     pub fn read(flag: &'static str, path: &Path) -> anyhow::Result<Self> {
         let text =
-            read_text(path).with_context(|| format!("{flag} {}: cannot read the file", path.display()))?;
+            read_pem(path).with_context(|| format!("{flag} {}: cannot read the file", path.display()))?;
         Ok(Self { flag, path: path.to_owned(), text })
     }
 

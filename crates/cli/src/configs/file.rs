@@ -7,12 +7,12 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use kafka::config::properties::{self, Entry, is_continued};
-use kafka::text::decode;
+use kafka::text::{check, decode};
 use serde_json::{Map, Value, json};
 use settings::cluster_keys::{SASL_PASSWORD, SASL_USERNAME};
 use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, SCHEMA_SUBJECT_FILTERS};
 use settings::validate::is_quoted;
-use settings::validate::lookup::{Lookup, Owner, takes_path, trim_name};
+use settings::validate::lookup::{Lookup, Owner, takes_path};
 
 use super::{Place, Setting};
 use crate::failure::Failure;
@@ -73,11 +73,11 @@ pub(super) fn parse(path: Option<&Path>, bytes: &[u8], owner: Option<Owner>) -> 
     let errors = found.errors.iter().take(SETTINGS_MAX);
     parsed.problems.extend(errors.map(|error| format!("{}: {}", place(error.line), error.message)));
     for Entry { key, value, line, has_separator } in found.entries {
-        let (name, value) = (trim_name(&key).to_owned(), value.trim().to_owned());
+        let (name, value) = (key.trim().to_owned(), value.trim().to_owned());
         let is_bare = name.is_empty() || (!has_separator && value.is_empty());
         let setting = Setting { name, value, place: Some(place(line)) };
         if setting.name.is_empty() && setting.value.is_empty() && !has_separator {
-            // The line has only whitespace that Java does not know, or the mark of a concatenated file.
+            // The line has only whitespace that Java does not know.
             continue;
         }
         // Java gives a bare key an empty value. A client's file may rely on that, but a link's file must not
@@ -114,6 +114,10 @@ pub(super) fn parse(path: Option<&Path>, bytes: &[u8], owner: Option<Owner>) -> 
 /// Parses a file that has only the JSON of filters.
 fn parse_filters(text: &str, owner: Option<Owner>, place: impl Fn(usize) -> Place) -> Parsed {
     let mut parsed = Parsed::default();
+    if let Err(error) = check(text) {
+        parsed.problems.push(format!("{}: {}", place(error.line), error.cause));
+        return parsed;
+    }
     let fields = match serde_json::from_str::<Map<String, Value>>(text.trim_end()) {
         Ok(fields) => fields,
         Err(error) => {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use kafka::config::properties;
 use kafka::config::secret::is_reference;
-use kafka::text::decode;
+use kafka::text::decode_exact;
 use settings::key::Key;
 use settings::validate::providers::{ProviderKind, Providers, Reference, takes_references};
 
@@ -72,10 +72,14 @@ fn look_up(
     let value = match kind {
         ProviderKind::Variable => std::env::var(key)
             .map_err(|_| format!("the variable {key} is not set in the environment of this command"))?,
-        ProviderKind::Directory => decode(&read(absolute(path, place)?.join(key))?),
+        ProviderKind::Directory => {
+            let bytes = read(absolute(path, place)?.join(key))?;
+            decode_exact(&bytes).map_err(|error| format!("cannot read {path}/{key}: {error}"))?.into_owned()
+        }
         ProviderKind::File => {
             let found = properties::parse(&read(absolute(path, place)?)?);
-            found.get(key).ok_or_else(|| format!("{path} has no property '{key}'"))?.to_owned()
+            let value = found.get(key).map_err(|error| format!("cannot read {path}: {error}"))?;
+            value.ok_or_else(|| format!("{path} has no property '{key}'"))?.to_owned()
         }
     };
     Ok(value.trim().to_owned())

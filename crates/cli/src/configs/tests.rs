@@ -201,3 +201,29 @@ fn a_kubernetes_resource_is_refused_in_one_line_unless_it_holds_a_client_file() 
     assert!(read(map).is_err_and(|failure| failure.message.contains("the kind ConfigMap")));
     assert_eq!(read(&format!("{map}    bootstrap.servers=a:1")), Ok(()));
 }
+
+#[test]
+fn a_value_that_cannot_be_decoded_is_refused_with_its_file_and_line() {
+    for bytes in [
+        &b"# \xfc\nclient.id=k\xe4se"[..],
+        b"{\"groupFilters\":\n[{\"name\": \"k\xe4se\"}]}",
+        b"consumer.offset.group.filters={\"groupFilters\":\n[{\"name\": \"k\xe4se\"}]}",
+    ] {
+        let problems = file::parse(Some(Path::new("c")), bytes, Some(Owner::Link)).problems;
+        assert!(
+            matches!(&problems[..], [only] if only.starts_with("c, line 2: a character is not valid UTF-8")),
+            "{problems:?}"
+        );
+    }
+}
+
+#[test]
+fn a_reference_to_a_value_that_cannot_be_decoded_is_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("id"), b"\nid=k\xe4se").expect("written");
+    let folder = directory.path().display();
+    for reference in [format!("${{file:{folder}/id:id}}"), format!("${{directory:{folder}:id}}")] {
+        let problems = from_file(&format!("client.id={reference}"), CLUSTER).problems.concat();
+        assert!(problems.contains(&format!("{folder}/id: line 2: a character is not valid")), "{problems}");
+    }
+}

@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use kafka::text::decode;
+use kafka::text::{Undecodable, check, check_from, decode};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::granit_parser::{Event, Parser};
 use settings::file::invisible_space_hint;
 
 use crate::failure::Failure;
@@ -122,7 +123,7 @@ impl Document {
     }
 }
 
-/// Returns the text of a file in any common encoding. `-` is standard input.
+/// Returns the text of a file, whose values the parser must check. `-` is standard input.
 pub fn read_text(path: &Path) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let read = match path == Path::new("-") {
@@ -138,6 +139,7 @@ pub fn read_text(path: &Path) -> Result<String, Failure> {
 
 /// Parses all documents of a YAML file. An error does not quote the lines, which may hold a secret.
 pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    check_decoded(text).map_err(|error| error.to_string())?;
     let options = serde_saphyr::options! {
         with_snippet: false,
         budget: serde_saphyr::budget! {
@@ -155,6 +157,27 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         exceeded_limit(&error).unwrap_or_else(|| format!("{error}{}", invisible_space_hint(text)))
     })
+}
+
+/// Checks that everything but the comments could be decoded.
+fn check_decoded(text: &str) -> Result<(), Undecodable> {
+    let Err(first) = check(text) else { return Ok(()) };
+    // YAML allows no zero byte, not even in a comment.
+    if let Some((number, line)) = (1..).zip(text.lines()).find(|(_, line)| line.contains('\0')) {
+        return check_from(number, line);
+    }
+    for event in Parser::new_from_str(text) {
+        match event {
+            Ok((Event::Scalar(..), span)) => check_from(span.start.line(), span.slice(text).ok_or(first)?)?,
+            Ok(_) => {}
+            // Such a byte may be the cause of a syntax error in its line.
+            Err(error) => {
+                let number = error.marker().line();
+                return check_from(number, text.lines().nth(number.saturating_sub(1)).unwrap_or_default());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Explains an error that is due to the size of a file.

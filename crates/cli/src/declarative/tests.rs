@@ -412,3 +412,22 @@ fn the_diff_of_a_new_link_has_its_filters_in_words() {
         Plan::new(&state(FILE), &State::default(), PRUNE).steps.iter().map(Step::diff).collect();
     assert!(diff.contains(r"filters: include /a\..*/") && !diff.contains("topicFilters"), "{diff}");
 }
+
+#[test]
+fn only_a_comment_may_have_bytes_that_cannot_be_decoded() {
+    let parse = |bytes: &[u8]| parse_yaml::<serde_json::Value>(&kafka::text::decode(bytes));
+    let parsed = parse(
+        b"# \xfc\na: k\xc3\xa4se # \xfc\nb: 'x' # \xfc\nc: | # \xfc\n  y\n# \xfc\nd: \"\\uFFFD\" # \xfc\n",
+    );
+    assert_eq!(parsed, Ok(vec![serde_json::json!({"a": "käse", "b": "x", "c": "y\n", "d": "\u{fffd}"})]));
+    for (bytes, start) in [
+        (&b"# \xfc\na: 'x # \xfc'"[..], "line 2: a character is not"),
+        (b"a: |\n  x\n  # \xfc\n", "line 3: a character is not"),
+        (b"a: 1\n\xfc: 2", "line 2: a character is not"),
+        (b"a: 1\nb: 'x'\xa0\n", "line 2: a character is not"),
+        (b"a\0:\0 \0b\0", "line 1: the text has a zero byte"),
+    ] {
+        let refusal = parse(bytes).expect_err("refused");
+        assert!(refusal.starts_with(start), "{bytes:?}: {refusal}");
+    }
+}

@@ -54,6 +54,7 @@ pub fn keys_of(config: &Value, place: &str) -> Vec<Setting> {
 
 /// Reads every connector config in JSON documents, such as a request or a response of Kafka Connect's REST API.
 pub fn read_json(text: &str) -> Result<Settings, String> {
+    kafka::text::check(text).map_err(|error| error.to_string())?;
     let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     let documents = documents.map_err(|error| format!("invalid JSON: {error}"))?;
     let (mut open, mut configs) = (Vec::from_iter(documents.iter().rev()), Vec::new());

@@ -87,7 +87,9 @@ fn read_properties(text: &str) -> Result<Settings, String> {
     if !properties.all.iter().any(|setting| setting.key == connectors::CLASS) {
         return with_listed_flows(properties);
     }
-    let mut settings = connectors::read(vec![properties.all])?;
+    // A line that could not be read may be the cause of the problem.
+    let mut settings = connectors::read(vec![properties.all])
+        .map_err(|problem| [&properties.refusals[..], &[problem]].concat().join("\n"))?;
     settings.refusals = properties.refusals;
     Ok(settings)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka::config::properties;
 use serde_json::Value;
-use settings::validate::lookup::{Lookup, Owner, has_key_form, trim_name};
+use settings::validate::lookup::{Lookup, Owner, has_key_form};
 
 /// Flows and connectors are compared with each other, so their number is limited.
 pub const FLOWS_MAX: usize = 1_000;
@@ -60,7 +60,7 @@ impl Settings {
         let (found, mut settings) = (properties::parse_text(text), Self::default());
         settings.refusals.extend(found.errors.iter().map(ToString::to_string));
         for entry in found.entries {
-            let key = trim_name(&entry.key);
+            let key = entry.key.trim();
             // Other text in the place of a key may be part of a secret.
             let is_shown =
                 has_key_form(&key.replace("->", ".")) || ["clusters", "topics", "groups"].contains(&key);

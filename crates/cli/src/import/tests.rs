@@ -322,3 +322,26 @@ fn the_file_of_another_tool_is_named() {
         assert!(!problem.contains("no topic is copied") && !problem.contains('\n'), "{problem}");
     }
 }
+
+const GROUPS: &[u8] = b"clusters=a,b\na.bootstrap.servers=a:1\nb.bootstrap.servers=b:1\na->b.enabled=true\n\
+    sync.group.offsets.enabled=true\na->b.groups=";
+
+#[test]
+fn a_stray_byte_in_a_comment_changes_no_filter() {
+    let text = kafka::text::decode(&[b"# \xfc\n", GROUPS, "käse".as_bytes()].concat());
+    let yaml = import(&text).expect("valid").0.to_yaml().expect("YAML");
+    assert!(yaml.contains("käse"), "{yaml}");
+}
+
+#[test]
+fn a_value_that_cannot_be_decoded_is_refused_in_every_form() {
+    for (bytes, line) in [
+        (&[GROUPS, b"k\xe4se"].concat()[..], 6),
+        (b"connector.class=MirrorSourceConnector\nsource.cluster.alias=k\xe4se", 2),
+        (b"// \xfc\n{\"connector.class\": \"MirrorSourceConnector\",\n\"groups\": \"k\xe4se\"}", 3),
+        (b"# \xfc\nkind: KafkaMirrorMaker2 # \xfc\nspec:\n  groupsPattern: k\xe4se", 4),
+    ] {
+        let refusal = import(&kafka::text::decode(bytes)).err().expect("refused");
+        assert!(refusal.starts_with(&format!("line {line}: a character is not valid UTF-8")), "{refusal}");
+    }
+}

@@ -6,7 +6,7 @@ use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::text::decode;
+use crate::text::{check_from, decode};
 
 /// The characters that Java treats as whitespace in a properties file.
 const BLANK: [char; 3] = [' ', '\t', '\u{c}'];
@@ -17,7 +17,7 @@ const SEPARATORS: [char; 2] = ['=', ':'];
 pub struct Properties {
     /// The entries in file order. A key may occur more than once.
     pub entries: Vec<Entry>,
-    /// The lines that have an invalid `\u` escape. These lines have no entry.
+    /// The lines that cannot be decoded, or have an invalid `\u` escape. These lines have no entry.
     pub errors: Vec<SyntaxError>,
 }
 
@@ -40,21 +40,32 @@ impl fmt::Debug for Entry {
 }
 
 /// An error for a line that cannot be parsed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct SyntaxError {
+    /// The key of the line, unless its escapes are invalid.
+    key: Option<String>,
     pub line: usize,
     pub message: &'static str,
 }
 
 impl Properties {
-    /// Returns the last value of `key`.
-    pub fn get(&self, key: &str) -> Option<&str> {
-        self.entries.iter().rev().find(|entry| entry.key == key).map(|entry| entry.value.as_str())
+    /// Returns the last value of `key`. An error in the line of another key does not matter.
+    ///
+    /// # Errors
+    /// Fails if the last line of `key` is invalid. If no line has the key, any invalid line may be meant for it.
+    pub fn get(&self, key: &str) -> Result<Option<&str>, &SyntaxError> {
+        let entry = self.entries.iter().rfind(|entry| entry.key == key);
+        let own_error = self.errors.iter().rfind(|error| error.key.as_deref() == Some(key));
+        match (entry, own_error) {
+            (Some(entry), Some(error)) if error.line > entry.line => Err(error),
+            (Some(entry), _) => Ok(Some(&entry.value)),
+            (None, _) => own_error.or(self.errors.first()).map_or(Ok(None), Err),
+        }
     }
 }
 
-/// Parses a properties file in any encoding that [`decode`] recognizes.
+/// Decodes and parses a properties file.
 pub fn parse(bytes: &[u8]) -> Properties {
     parse_text(&decode(bytes))
 }
@@ -69,15 +80,24 @@ pub fn parse_text(text: &str) -> Properties {
             continue;
         }
         let mut logical = String::new();
+        let mut decoded = check_from(number, line);
         while is_continued(line) {
             logical.push_str(&line[..line.len() - 1]);
-            line = lines.next().map_or("", |(_, next)| next.trim_start_matches(BLANK));
+            let (next_number, next) = lines.next().unwrap_or_default();
+            line = next.trim_start_matches(BLANK);
+            decoded = decoded.and(check_from(next_number, line));
         }
         logical.push_str(line);
-        match parse_entry(&logical, number) {
-            Ok(entry) => properties.entries.push(entry),
-            Err(message) => properties.errors.push(SyntaxError { line: number, message }),
-        }
+        let (line, message) = match (decoded, parse_entry(&logical, number)) {
+            (Ok(()), Ok(entry)) => {
+                properties.entries.push(entry);
+                continue;
+            }
+            (Err(error), _) => (error.line, error.cause),
+            (_, Err(message)) => (number, message),
+        };
+        let key = parse_key(&mut logical.chars().peekable()).ok();
+        properties.errors.push(SyntaxError { key, line, message });
     }
     properties
 }
@@ -91,10 +111,7 @@ pub fn is_continued(line: &str) -> bool {
 /// `:` precede the value.
 fn parse_entry(text: &str, line: usize) -> Result<Entry, &'static str> {
     let mut rest = text.chars().peekable();
-    let mut key = String::new();
-    while let Some(c) = rest.next_if(|c| !BLANK.contains(c) && !SEPARATORS.contains(c)) {
-        key.push(unescape(c, &mut rest)?);
-    }
+    let key = parse_key(&mut rest)?;
     while rest.next_if(|c| BLANK.contains(c)).is_some() {}
     let has_separator = rest.next_if(|c| SEPARATORS.contains(c)).is_some();
     while rest.next_if(|c| BLANK.contains(c)).is_some() {}
@@ -103,6 +120,14 @@ fn parse_entry(text: &str, line: usize) -> Result<Entry, &'static str> {
         value.push(unescape(c, &mut rest)?);
     }
     Ok(Entry { key, value, line, has_separator })
+}
+
+fn parse_key(rest: &mut Peekable<Chars<'_>>) -> Result<String, &'static str> {
+    let mut key = String::new();
+    while let Some(c) = rest.next_if(|c| !BLANK.contains(c) && !SEPARATORS.contains(c)) {
+        key.push(unescape(c, rest)?);
+    }
+    Ok(key)
 }
 
 /// Returns `c` or, if `c` is a backslash, the character that the escape sequence encodes.

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, 
 use super::der::{self, Element, FIELD_0, SEQUENCE};
 use super::encrypted_key::CONVERT;
 use super::{EncodedKey, StoreError};
-use crate::text::decode;
+use crate::text::decode_pem;
 
 /// The encoded object identifiers `serverAuth` and `anyExtendedKeyUsage`.
 const SERVER_USES: [&[u8]; 2] = [b"\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01", b"\x06\x04\x55\x1d\x25\x00"];
@@ -85,7 +85,7 @@ pub fn key(bytes: &[u8]) -> Result<EncodedKey, StoreError> {
 /// Returns the label and the decoded content of each PEM section. Text outside the sections is ignored.
 fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
     let malformed = || StoreError::content("contains PEM that is truncated or is not valid base64");
-    let text = decode(bytes);
+    let text = decode_pem(bytes).map_err(|error| StoreError::content(error.to_string()))?;
     let mut rest = &*text;
     let mut found = Vec::new();
     while let Some((_, section)) = rest.split_once("-----BEGIN ") {

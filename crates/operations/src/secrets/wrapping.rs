@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use kafka::text::{decode, to_utf8};
+use kafka::text::{check_from, decode};
 use ring::hmac;
 
 use super::cipher::{self, Material};
@@ -40,36 +40,33 @@ impl Wrapping {
         Self::from_file(&bytes).map_err(|message| anyhow::anyhow!("{flag}: {message}"))
     }
 
+    /// Every file that has ever wrapped a key must still unwrap it, so this accepts more than other readers do.
     fn from_file(bytes: &[u8]) -> Result<Self, String> {
-        let text = decode(bytes);
-        // The code page of a file is unknown, so a key must not depend on it.
-        let is_portable = |line: &str| line.is_ascii() || line.trim_start().starts_with('#');
-        if str::from_utf8(&to_utf8(bytes)).is_err() && !text.lines().all(is_portable) {
-            return Err(format!("a key is not UTF-8 text; {CREATE}"));
-        }
-        // Earlier versions read a lone CR as part of a key. Such a key still unwraps.
-        let undecoded =
-            str::from_utf8(bytes).ok().filter(|raw| *raw != text).and_then(|raw| Self::parse(raw).ok());
-        match Self::parse(&text) {
+        // Zero bytes are no part of a key, so ASCII in UTF-16 gives the same key without a byte order mark.
+        let text = decode(bytes).replace('\0', "");
+        let decoded = key_lines(&text)
+            .try_for_each(|(number, line)| check_from(number, line))
+            .map_err(|error| error.to_string())
+            .and_then(|()| Self::parse(&text));
+        // A stored key may be wrapped with a line as it is in the file, such as one with a lone CR.
+        let raw = str::from_utf8(bytes).ok().and_then(|raw| Self::parse(raw).ok());
+        match decoded {
             Ok(mut wrapping) => {
-                wrapping.keys.extend(undecoded.unwrap_or_default().keys);
+                wrapping.keys.extend(raw.unwrap_or_default().keys);
                 Ok(wrapping)
             }
-            Err(problem) => undecoded.ok_or(problem),
+            Err(problem) => raw.ok_or(problem),
         }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate();
-        let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).peekable();
+        let mut lines = key_lines(text).peekable();
         if lines.peek().is_none() {
             return Err(format!("contains no key; {CREATE}"));
         }
         let wraps = lines.next_if(|(_, line)| *line == NONE).is_none();
-        let keys = lines.map(|(index, line)| match line.len() < LINE_BYTES_MIN {
-            true => {
-                Err(format!("line {}: a key needs at least {LINE_BYTES_MIN} characters; {CREATE}", index + 1))
-            }
+        let keys = lines.map(|(number, line)| match line.len() < LINE_BYTES_MIN {
+            true => Err(format!("line {number}: a key needs at least {LINE_BYTES_MIN} characters; {CREATE}")),
             false => Ok(derive(line)),
         });
         Ok(Self { keys: keys.collect::<Result<_, _>>()?, wraps })
@@ -98,6 +95,12 @@ impl Wrapping {
     }
 }
 
+/// Returns the lines that are neither empty nor comments, with their numbers. `text` may be the raw file.
+fn key_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
 /// The extraction step of HKDF (RFC 5869).
 fn derive(line: &str) -> Material {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"lockstep wrapping key"), line.as_bytes());
@@ -108,8 +111,6 @@ fn derive(line: &str) -> Material {
 
 #[cfg(test)]
 mod tests {
-    use kafka::text::saved_forms;
-
     use super::*;
 
     const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -118,13 +119,43 @@ mod tests {
         cipher::seal(&derive(line), &[], &Material::default()).unwrap()
     }
 
+    fn utf16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes].map(|unit| text.encode_utf16().flat_map(unit).collect())
+    }
+
+    fn assert_wraps_with(bytes: &[u8], line: &str) {
+        let unwrapped = Wrapping::from_file(bytes).unwrap().unwrap_key(&wrapped_by(line));
+        assert!(matches!(unwrapped, Some((_, true))), "{bytes:?}");
+    }
+
     #[test]
-    fn every_saved_form_of_the_file_has_the_same_key() {
-        for bytes in saved_forms(&format!("# Z\u{fc}rich\n{KEY}\n")) {
-            let unwrapped = Wrapping::from_file(&bytes).unwrap().unwrap_key(&wrapped_by(KEY));
-            assert!(matches!(unwrapped, Some((_, true))), "{bytes:?}");
+    fn a_file_in_each_encoding_that_0_5_0_accepts_has_the_same_key() {
+        for end in ["\n", "\r\n", "\r"] {
+            let plain = format!("# Z\u{fc}rich{end}{KEY}{end}");
+            let marked = format!("\u{feff}{plain}");
+            let latin_1 = Vec::from_iter(plain.chars().map(|c| u8::try_from(c).unwrap()));
+            let unicode = [utf16(&plain), utf16(&marked), [plain.into_bytes(), marked.into_bytes()]];
+            for bytes in unicode.into_iter().flatten().chain([latin_1]) {
+                assert_wraps_with(&bytes, KEY);
+            }
         }
-        assert!(Wrapping::from_file(&[0xfc; 40]).is_err());
+    }
+
+    #[test]
+    fn a_key_may_have_any_character() {
+        let line = format!("{KEY}\u{e4}\u{1f600}");
+        let marked = format!("\u{feff}{line}");
+        for bytes in utf16(&marked).into_iter().chain([marked.into_bytes(), line.clone().into_bytes()]) {
+            assert_wraps_with(&bytes, &line);
+        }
+        let replaced = format!("{KEY}\u{fffd}");
+        assert_wraps_with(replaced.as_bytes(), &replaced);
+    }
+
+    #[test]
+    fn a_key_that_cannot_be_decoded_is_refused_with_its_line() {
+        let refusal = Wrapping::from_file(&[b"# \xfc\n", KEY.as_bytes(), b"\xfc"].concat()).err().unwrap();
+        assert!(refusal.starts_with("line 2: a character is not valid UTF-8"), "{refusal}");
     }
 
     #[test]

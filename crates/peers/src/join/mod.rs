@@ -60,10 +60,9 @@ pub type AdmitFuture = Pin<Box<dyn Future<Output = Result<Admitted, HandshakeErr
 
 /// Decides on a member which nodes may join.
 pub trait JoinGate: Send + Sync {
-    /// Returns the accepted forms of a token's secret, or none for an unknown token. A used token still has its
-    /// secret, because the response to its node may have been lost. [`crate::token::SHARED`] is the id of the shared
-    /// join secret.
-    fn secrets(&self, token: &str) -> Vec<Arc<[u8]>>;
+    /// Returns a token's secret, or `None` for an unknown token. A used token still has its secret, because the
+    /// response to its node may have been lost. [`crate::token::SHARED`] is the id of the shared join secret.
+    fn secret(&self, token: &str) -> Option<Arc<[u8]>>;
 
     /// Durably adds the node as a member and signs its certificate. On failure, the error shows whether a
     /// retry can succeed. A node that was already admitted is admitted again.

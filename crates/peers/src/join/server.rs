@@ -147,12 +147,12 @@ impl JoinServer {
         if let Some(retry_after) = self.rate_limiter.retry_after(from) {
             return Err(JoinRejection::RateLimited(retry_after));
         }
-        let secrets = if token.len() <= ID_BYTES_MAX { gate.secrets(&token) } else { Vec::new() };
-        match secrets.iter().find(|secret| proof::verify(secret, Role::Joiner, binding, &proof)) {
+        let secret = if token.len() <= ID_BYTES_MAX { gate.secret(&token) } else { None };
+        match secret.as_ref().filter(|secret| proof::verify(secret, Role::Joiner, binding, &proof)) {
             Some(secret) => Ok(AuthenticatedJoiner { gate, token, secret: secret.clone() }),
             None => {
                 self.rate_limiter.record_failure(from);
-                Err(HandshakeError::Other(invalid_token_message(&token, !secrets.is_empty())).into())
+                Err(HandshakeError::Other(invalid_token_message(&token, secret.is_some())).into())
             }
         }
     }
@@ -205,8 +205,8 @@ mod tests {
     struct PanickingGate;
 
     impl JoinGate for PanickingGate {
-        fn secrets(&self, _: &str) -> Vec<Arc<[u8]>> {
-            vec![SECRET.into()]
+        fn secret(&self, _: &str) -> Option<Arc<[u8]>> {
+            Some(SECRET.into())
         }
 
         fn admit(&self, _: JoinRequest) -> AdmitFuture {

@@ -51,17 +51,17 @@ pub struct WaitingServer<'a> {
 
 struct Responder {
     own: WaitingNode,
-    shared: Vec<Token>,
+    shared: Option<Token>,
     acceptor: Acceptor,
     rate_limiter: JoinRateLimiter,
 }
 
 impl<'a> WaitingServer<'a> {
-    /// `shared` holds the accepted forms of the shared join secret.
+    /// `shared` is the shared join secret. Without it, every caller is refused.
     ///
     /// # Errors
     /// Fails if the system provides no random bytes for the TLS key.
-    pub fn new(listener: &'a mut dyn Listen, own: WaitingNode, shared: Vec<Token>) -> io::Result<Self> {
+    pub fn new(listener: &'a mut dyn Listen, own: WaitingNode, shared: Option<Token>) -> io::Result<Self> {
         let acceptor = Acceptor::new(Channel::Tls)?;
         let responder =
             Arc::new(Responder { own, shared, acceptor, rate_limiter: JoinRateLimiter::default() });
@@ -117,8 +117,8 @@ impl Responder {
         }
         let token = self
             .shared
-            .iter()
-            .find(|token| proof::verify(&token.secret, Role::Joiner, binding, &hello.proof));
+            .as_ref()
+            .filter(|token| proof::verify(&token.secret, Role::Joiner, binding, &hello.proof));
         if token.is_none() {
             self.rate_limiter.record_failure(from);
         }

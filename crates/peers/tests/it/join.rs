@@ -39,8 +39,8 @@ impl TestGate {
 }
 
 impl JoinGate for TestGate {
-    fn secrets(&self, token: &str) -> Vec<Arc<[u8]>> {
-        Vec::from_iter(self.secrets.get(token).cloned())
+    fn secret(&self, token: &str) -> Option<Arc<[u8]>> {
+        self.secrets.get(token).cloned()
     }
 
     fn admit(&self, request: JoinRequest) -> AdmitFuture {

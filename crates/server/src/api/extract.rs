@@ -74,7 +74,9 @@ async fn read_body<T: DeserializeOwned, S: Send + Sync>(
     let bytes =
         Bytes::from_request(request, state).await.map_err(|rejection| body_error(rejection, bytes_max))?;
     // The body is often a file that an editor has saved.
-    Ok(read_json(&kafka::text::to_utf8(&bytes))?)
+    let text = kafka::text::decode_exact(&bytes)
+        .map_err(|error| ApiError::bad_request(format!("request body: {error}")))?;
+    Ok(read_json(text.as_bytes())?)
 }
 
 fn body_error(rejection: BytesRejection, bytes_max: usize) -> ApiError {

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use settings::file::{invisible_space_hint, read_text};
+use kafka::text::{check_from, decode};
+use settings::file::{invisible_space_hint, read_bytes};
 use toml::de::{DeTable, DeValue};
 
 use super::values::{Raw, Reader};
@@ -19,8 +20,8 @@ const SUGGESTION_DISTANCE_MAX: usize = 2;
 
 /// Returns the settings of `above`, completed by those in the file.
 pub(super) fn merge_under(above: Layer, path: &Path) -> Result<Layer, ConfigError> {
-    let text = read_text(path).map_err(|source| ConfigError::Read { file: path.to_owned(), source })?;
-    merge(above, &text).map_err(|problems| {
+    let bytes = read_bytes(path).map_err(|source| ConfigError::Read { file: path.to_owned(), source })?;
+    merge(above, &decode(&bytes)).map_err(|problems| {
         let located = |(line, problem)| format!("{}:{line}: {problem}", path.display());
         ConfigError::File(problems.into_iter().map(located).collect())
     })
@@ -40,11 +41,21 @@ fn merge(above: Layer, text: &str) -> Result<Layer, BTreeMap<usize, String>> {
     for error in errors {
         // The parser's message describes the grammar. Only its `Display` output quotes the line.
         let line = line_at(error.span().map_or(0, |span| span.start));
-        report(line, format!("invalid TOML: {}{hint}", error.message()));
+        match check_from(line, text.lines().nth(line - 1).unwrap_or_default()) {
+            Ok(()) => report(line, format!("invalid TOML: {}{hint}", error.message())),
+            Err(error) => report(line, error.cause.to_owned()),
+        }
     }
     let mut values: BTreeMap<&str, (usize, &DeValue<'_>)> = BTreeMap::new();
     for (key, value) in table.get_ref() {
         let name: &str = key.get_ref();
+        // An array may have comments between its items.
+        let items = value.get_ref().as_array().map_or(std::slice::from_ref(value), |items| &items[..]);
+        for span in items.iter().map(|item| item.span()).chain([key.span()]) {
+            if let Err(error) = check_from(line_at(span.start), text.get(span).unwrap_or_default()) {
+                report(error.line, error.cause.to_owned());
+            }
+        }
         values.insert(name, (line_at(key.span().start), value.get_ref()));
     }
 
@@ -106,7 +117,6 @@ fn nearest<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use kafka::text::decode;
     use proptest::prelude::*;
 
     use super::*;
@@ -118,22 +128,25 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_cannot_be_decoded_is_refused_with_its_line() {
+        let text = decode(
+            b"data_dir = '/k\xe4se'\nnode_name = 'n' # \xfc\njoin = [ # \xfc\n'k\xe4se:1']\nlog =\xa0'info'",
+        );
+        let problems = merge(Layer::default(), &text).err().unwrap_or_default();
+        let lines =
+            problems.iter().filter(|(_, problem)| problem.starts_with("a character is not valid UTF-8"));
+        assert_eq!(Vec::from_iter(lines.map(|(line, _)| *line)), [1, 4, 5], "{problems:?}");
+        let problems = merge(Layer::default(), "l\0o\0g\0=\0'\0'\0").err().unwrap_or_default();
+        assert!(problems[&1].contains("UTF-16 without a byte order mark"), "{problems:?}");
+    }
+
+    #[test]
     fn a_no_break_space_is_named() {
         let problems = merge(Layer::default(), "\nnode_name =\u{a0}'n'\n").err().unwrap_or_default();
         assert!(problems[&2].contains("line 2 has a no-break space"), "{problems:?}");
     }
 
     proptest! {
-        #[test]
-        fn every_unicode_encoding_decodes_to_the_same_text(text in "[a-z#]\\PC{0,40}", has_mark: bool) {
-            let marked = if has_mark { format!("\u{feff}{text}") } else { text.clone() };
-            let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [marked.into_bytes(), little, big] {
-                prop_assert_eq!(&decode(&bytes), &text);
-            }
-        }
-
         #[test]
         fn no_problem_repeats_a_value(before in "[\"'\\[{ ]{0,3}", after in "[\"'\\]}, #]{0,3}") {
             for key in ["join_token", "listen", "join", "unknown"] {

@@ -3,12 +3,13 @@
 //! These settings are validated at startup. The join token is read only when the node joins, because an
 //! existing member ignores `--join` and its token.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use kafka::text::{decode, to_utf8};
 use peers::Token;
 use peers::token::TokenError;
+use settings::file::{read_bytes, read_text};
 
 use super::{ConfigError, Settings};
 use crate::config::PeeringConfig;
@@ -22,8 +23,9 @@ impl Settings {
     /// # Errors
     /// Fails if the shared join secret cannot be read or is invalid.
     pub fn peering(&self, listens: SocketAddr) -> Result<PeeringConfig, ConfigError> {
+        // The secret is random bytes, so it is not decoded.
         let shared = self.join_token_file.as_deref().map(|file| {
-            shared_tokens(&read(file)?).map_err(|error| token_error("--join-token-file", &error))
+            Token::shared(&read(file, read_bytes)?).map_err(|error| token_error("--join-token-file", &error))
         });
         let address = self.advertise.clone().unwrap_or_else(|| listens.to_string());
         Ok(PeeringConfig {
@@ -32,7 +34,7 @@ impl Settings {
             join: self.peers().to_vec(),
             may_found: self.bootstrap,
             token: self.join_token.clone(),
-            shared: shared.transpose()?.unwrap_or_default(),
+            shared: shared.transpose()?,
             own: self.own_certificates.clone(),
             unreachable_error: self.unreachable_error(listens),
         })
@@ -94,23 +96,14 @@ impl Settings {
 /// Fails if the file cannot be read or the token is invalid.
 pub fn join_token(text: &str) -> Result<Token, ConfigError> {
     let text = match text.strip_prefix(FILE_REFERENCE) {
-        Some(file) => decode(&read(Path::new(file))?),
+        Some(file) => read(Path::new(file), read_text)?,
         None => text.to_owned(),
     };
     Token::parse(&text).map_err(|error| token_error("--join-token", &error))
 }
 
-/// Returns the forms of the shared join secret. The decoded text is the same whichever editor saved the file. The
-/// exact bytes are what a binary file means, and what nodes of earlier versions use.
-fn shared_tokens(bytes: &[u8]) -> Result<Vec<Token>, TokenError> {
-    let exact = Token::shared(bytes)?;
-    let is_text = str::from_utf8(&to_utf8(bytes)).is_ok();
-    let decoded = Token::shared(decode(bytes).as_bytes()).ok().filter(|token| is_text && *token != exact);
-    Ok(decoded.into_iter().chain([exact]).collect())
-}
-
-fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
-    settings::file::read_bytes(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
+fn read<T>(file: &Path, reader: fn(&Path) -> io::Result<T>) -> Result<T, ConfigError> {
+    reader(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
 }
 
 fn token_error(flag: &'static str, error: &TokenError) -> ConfigError {

@@ -19,8 +19,8 @@ pub struct PeeringConfig {
     pub may_found: bool,
     /// A single-use join token, or a `file:` reference to one. It is read only when the node joins.
     pub token: Option<String>,
-    /// The accepted forms of the join secret that all nodes share.
-    pub shared: Vec<Token>,
+    /// The join secret that all nodes share.
+    pub shared: Option<Token>,
     pub own: Option<OwnCertificates>,
     /// An error message if the fleet could not reach this node after it joined.
     pub unreachable_error: Option<String>,

@@ -19,18 +19,18 @@ pub struct JoinHandler {
     /// The id of this node, which the joining node has contacted.
     pub node: NodeId,
     pub address: Arc<str>,
-    pub shared: Vec<Token>,
+    pub shared: Option<Token>,
     /// True if the operator provides the nodes' certificates, so that this node signs none.
     pub own_certificates: bool,
 }
 
 impl JoinGate for JoinHandler {
-    fn secrets(&self, token: &str) -> Vec<Arc<[u8]>> {
+    fn secret(&self, token: &str) -> Option<Arc<[u8]>> {
         if token == SHARED {
-            return self.shared.iter().map(|token| token.secret.clone()).collect();
+            return self.shared.as_ref().map(|token| token.secret.clone());
         }
         let applied = self.consensus.watch().borrow().clone();
-        applied.catalog.fleet.join_tokens.get(token).map(|token| token.secret.clone()).into_iter().collect()
+        applied.catalog.fleet.join_tokens.get(token).map(|token| token.secret.clone())
     }
 
     fn admit(&self, request: JoinRequest) -> AdmitFuture {

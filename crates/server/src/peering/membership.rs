@@ -126,7 +126,7 @@ pub fn sign_own(
 }
 
 pub fn material(own: &OwnCertificates) -> anyhow::Result<TlsMaterial> {
-    Ok(TlsMaterial::from_pem_files(&own.certificate, &own.key, &own.authority, settings::file::read_text)?)
+    Ok(TlsMaterial::from_pem_files(&own.certificate, &own.key, &own.authority, settings::file::read_pem)?)
 }
 
 fn identity(data_dir: &Path, certificate: &[u8], authorities: &[Arc<[u8]>]) -> anyhow::Result<Identity> {

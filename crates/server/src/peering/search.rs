@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use consensus::Consensus;
 use peers::dial::Listen;
 use peers::join::{Admitted, Channel, JoinError, JoinSession, Joiner, WaitingNode, WaitingServer};
@@ -43,18 +43,16 @@ pub async fn search(
     if let Some(why) = &setup.unreachable_error {
         bail!("{why}");
     }
-    let tokens = match &setup.token {
-        Some(text) => vec![join_token(text)?],
-        None => setup.shared.clone(),
+    let token = match &setup.token {
+        Some(text) => join_token(text)?,
+        None => setup.shared.clone().context("no join token")?,
     };
-    ensure!(!tokens.is_empty(), "no join token");
-    let mut tokens: Vec<_> = tokens.into_iter().enumerate().collect();
     let joiner = joiner(setup, consensus)?;
     // The node may already have been added to a Raft group without knowing its fleet yet.
     let is_empty = !consensus.has_group().await?;
     let may_found = setup.may_found && is_empty;
     let own = WaitingNode { node: joiner.node, address: setup.address.clone(), may_found };
-    let shared = if is_empty { setup.shared.clone() } else { Vec::new() };
+    let shared = setup.shared.clone().filter(|_| is_empty);
     let mut server = WaitingServer::new(listener, own.clone(), shared)?;
     let mut last_errors = BTreeMap::new();
     let mut last_obstacle = None;
@@ -62,10 +60,8 @@ pub async fn search(
     loop {
         let mut refusals = Vec::new();
         let mut waiting = BTreeMap::new();
-        let attempts: Vec<_> =
-            tokens.iter().flat_map(|token| std::iter::repeat(token).zip(&setup.join)).collect();
-        for ((form, token), address) in attempts {
-            let session = JoinSession::open(&RacingDial, address.as_str().into(), token, joiner.channel);
+        for address in &setup.join {
+            let session = JoinSession::open(&RacingDial, address.as_str().into(), &token, joiner.channel);
             let error = match server.during(session).await {
                 // The leader dials an admitted node at once. That connection must wait for the transport.
                 Ok(session) => match session.request(&joiner).await {
@@ -79,7 +75,7 @@ pub async fn search(
             };
             let why = error.to_string();
             // Log only when the error for an address changes, instead of on every attempt.
-            if last_errors.insert((address, *form), why.clone()).as_ref() != Some(&why) {
+            if last_errors.insert(address, why.clone()).as_ref() != Some(&why) {
                 tracing::warn!("{why}");
             }
             if !error.is_retriable() {
@@ -96,12 +92,10 @@ pub async fn search(
                 tracing::warn!(reason = %obstacle, "waiting instead of creating a fleet");
             }
             last_obstacle = Some(obstacle);
-        } else if refusals.len() == setup.join.len() * tokens.len() {
+        } else if refusals.len() == setup.join.len() {
             refusals.dedup();
             bail!("cannot join the fleet: {}", refusals.join("; "));
         }
-        // The forms take turns to go first, so that a wrong one cannot use up a member's limit on attempts.
-        tokens.rotate_left(1);
         let is_quick = refusals.is_empty() && failed_requests < QUICK_REQUESTS_MAX;
         let pause = if is_quick { RETRY_INTERVAL } else { RETRY_INTERVAL_AFTER_REJECTION };
         server.during(tokio::time::sleep(pause)).await;

@@ -7,7 +7,7 @@ use api_model::error::InvalidRequest;
 use kafka::ClientConfig;
 use kafka::config::{Mechanism, kerberos};
 
-use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, is_tolerated, trim_name};
+use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, is_tolerated};
 use super::problems::{Problems, is_quoted, line};
 use super::providers::Providers;
 use super::{ValidatedConfigs, check_sizes, registry, values};
@@ -54,7 +54,7 @@ impl Draft {
         entries: &[ConfigEntry],
     ) -> Result<Self, InvalidRequest> {
         check_sizes(entries)?;
-        let pairs = || entries.iter().map(|entry| (trim_name(&entry.name), entry.value.trim()));
+        let pairs = || entries.iter().map(|entry| (entry.name.trim(), entry.value.trim()));
         if is_mirror_maker(&pairs().map(|(name, _)| name).collect::<Vec<_>>()) {
             return Err(InvalidRequest::field("configs", MIRROR_MAKER));
         }

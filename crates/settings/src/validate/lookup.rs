@@ -75,14 +75,9 @@ impl Owner {
     }
 }
 
-/// Returns `name` without surrounding whitespace and byte order marks.
-pub fn trim_name(name: &str) -> &str {
-    name.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
-}
-
 /// Returns the name under which the key `name` is stored.
 pub fn canonical_name(name: &str) -> &str {
-    let name = trim_name(name);
+    let name = name.trim();
     match ALIASES.iter().find(|(alias, _)| *alias == name) {
         Some((_, stored)) if !CLIENT_KEYS.contains(name) => stored,
         _ => without_registry_prefix(name),
@@ -107,7 +102,7 @@ pub fn is_registry_key(name: &str) -> bool {
 /// Returns true if an unusable value of this key is left out with a warning. Client files have such keys whether or
 /// not Lockstep needs them, and earlier versions ignored them.
 pub fn is_tolerated(name: &str) -> bool {
-    is_registry_key(name) || kafka::config::kerberos::KEYS.contains(&trim_name(name))
+    is_registry_key(name) || kafka::config::kerberos::KEYS.contains(&name.trim())
 }
 
 /// Returns true if `name` has the form of a config key. Other text in the place of a key may be part of a

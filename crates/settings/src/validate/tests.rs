@@ -179,7 +179,7 @@ fn names_in(lines: &str) -> Vec<String> {
 #[test]
 fn librdkafka_names_are_stored_under_java_names() {
     let (stored, warned) = cluster(&[
-        ("\u{feff}metadata.broker.list", "SSL://a:1, ssl://[::1]:2 c:3,"),
+        (" metadata.broker.list", "SSL://a:1, ssl://[::1]:2 c:3,"),
         ("security.protocol", "ssl"),
         ("ssl.ca.location", "/ca.pem"),
         ("ssl.certificate.location", "/client.pem"),

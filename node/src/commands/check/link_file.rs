@@ -169,7 +169,7 @@ mod tests {
             let mut applied = reader.state.clusters["east"].clone();
             for value in applied.values_mut().filter(|value| value.starts_with("${file:")) {
                 let secret =
-                    SecretValue::new("key", value).unwrap().resolve(&SecretAccess::default()).unwrap();
+                    SecretValue::new("key", value).unwrap().resolve_text(&SecretAccess::default()).unwrap();
                 *value = secret.reveal_text().replace("; ", ";");
             }
             assert_eq!(applied, client.configs);

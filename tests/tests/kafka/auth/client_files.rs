@@ -255,7 +255,7 @@ impl Fixture<'_> {
             b"client\\.id:=\\u00fc\\q\\\\",
             b"! comment\\\nclient.id=a\\\r\n \t #b\\\r  c",
             b"client.id=a\\\n\nacks=all",
-            b"client.id=first\n\x0c client.\\\n id \t=\x0c Malm\xf6\\",
+            b"client.id=first\n\x0c client.\\\n id \t=\x0c Malm\\u00f6\\",
             b"client.id=a\\\\\\\n  \\ b\\tc",
         ];
         let files = samples

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::text::{Undecodable, check_from};
+
 /// The settings of one profile, with lower-case names.
 pub(super) type Profile = BTreeMap<String, String>;
 
@@ -11,6 +13,20 @@ pub(super) fn parse(config: &str, credentials: &str) -> BTreeMap<String, Profile
     add_file(&mut profiles, config, true);
     add_file(&mut profiles, credentials, false);
     profiles
+}
+
+/// Checks that everything but the comments of a file could be decoded.
+pub(super) fn check(text: &str) -> Result<(), Undecodable> {
+    (1..).zip(text.lines().map(str::trim)).try_for_each(|(number, line)| match line.chars().next() {
+        Some('#' | ';') => Ok(()),
+        Some('[') => check_from(number, line.split(']').next().unwrap_or(line)),
+        _ => check_from(number, without_comment(line)),
+    })
+}
+
+fn without_comment(text: &str) -> &str {
+    let comment = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|start| text.find(start)).min();
+    &text[..comment.unwrap_or(text.len())]
 }
 
 /// Returns the profile that a section holds. The `config` file also has sections that are no profiles.
@@ -26,7 +42,7 @@ fn add_file(profiles: &mut BTreeMap<String, Profile>, text: &str, is_config: boo
     // A line that is indented further than the last setting belongs to that setting, which is for one
     // service.
     let mut setting_indent = usize::MAX;
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
@@ -39,8 +55,7 @@ fn add_file(profiles: &mut BTreeMap<String, Profile>, text: &str, is_config: boo
             && let (Some(profile), Some((name, value))) = (current, line.split_once('='))
         {
             setting_indent = indent;
-            let comment = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|start| value.find(start)).min();
-            let value = value[..comment.unwrap_or(value.len())].trim();
+            let value = without_comment(value).trim();
             if !value.is_empty() {
                 let settings = profiles.entry(profile.to_owned()).or_default();
                 settings.insert(name.trim().to_ascii_lowercase(), value.to_owned());

@@ -136,7 +136,7 @@ fn required(machine: &dyn Machine, name: &str, miss: fn(String) -> Miss) -> Resu
 
 fn token_file(machine: &dyn Machine, setting: &str, path: &str) -> Result<PlatformToken, Miss> {
     let broken = |reason: &str| Miss::Broken(format!("cannot read the file that {setting} names: {reason}"));
-    match machine.text(Path::new(path)).map_err(|reason| broken(&reason))?.trim() {
+    match machine.checked_text(Path::new(path)).map_err(|reason| broken(&reason))?.trim() {
         "" => Err(broken("it is empty")),
         token => Ok(PlatformToken { value: token.into(), file: Some(path.into()) }),
     }
@@ -166,10 +166,12 @@ fn read_profiles(machine: &dyn Machine) -> Result<(BTreeMap<String, Profile>, Ve
             None => (machine.home().map(|home| home.join(".aws").join(name)), format!("~/.aws/{name}")),
         };
         let text = path.ok_or_else(|| "there is no home directory".to_owned()).and_then(|p| machine.text(&p));
-        Ok(text.unwrap_or_else(|reason| {
+        let text = text.unwrap_or_else(|reason| {
             problems.push(format!("cannot read {shown}: {reason}"));
             String::new()
-        }))
+        });
+        profile::check(&text).map_err(|error| Miss::Broken(format!("cannot read {shown}: {error}")))?;
+        Ok(text)
     };
     let credentials = read("AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
     let config = read("AWS_CONFIG_FILE", "config")?;

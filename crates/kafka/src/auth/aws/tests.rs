@@ -299,6 +299,16 @@ async fn bad_responses_are_named_and_not_quoted() {
 }
 
 #[test]
+fn only_the_comments_of_a_credentials_file_may_have_bytes_that_cannot_be_decoded() {
+    let file = "# \u{fffd}\n[default] # \u{fffd}\naws_access_key_id=A ; \u{fffd}\naws_secret_access_key=s";
+    assert!(read(&[], &[], &[("/home/u/.aws/credentials", file)]).is_ok());
+    let message = refusal(&[], &[], &[("/home/u/.aws/credentials", &format!("{file}\u{fffd}"))]);
+    assert!(message.contains("~/.aws/credentials: line 4: a character is not valid UTF-8"), "{message}");
+    let token = [("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"), ("AWS_ROLE_ARN", "r"), ("/token", "t\0o\0")];
+    assert!(refusal(&[], &[], &token).contains("line 1: the text has a zero byte"));
+}
+
+#[test]
 fn profiles_are_merged_and_service_settings_are_skipped() {
     let config =
         "[profile a] # note\r\n region = eu-west-1 ; note\n s3 =\n   region = other\n key=1\n[b]\nkey=2";

@@ -88,13 +88,13 @@ fn default_file(machine: &dyn Machine) -> Result<String, String> {
         Ok(Some(path)) => {
             let failed =
                 |reason: String| format!("cannot read the file that {FILE_VARIABLE} names: {reason}");
-            return machine.text(Path::new(&path)).map_err(failed);
+            return machine.checked_text(Path::new(&path)).map_err(failed);
         }
         Ok(None) => "it is not set".to_owned(),
         Err(reason) => reason,
     };
     let home = machine.home().ok_or_else(|| "there is no home directory".to_owned());
-    home.and_then(|home| machine.text(&home.join(GCLOUD_FILE))).map_err(|reason| {
+    home.and_then(|home| machine.checked_text(&home.join(GCLOUD_FILE))).map_err(|reason| {
         format!(
             "no Google credentials were found on this node. Tried: {FILE_VARIABLE} ({variable}), \
              ~/{GCLOUD_FILE} ({reason}). Set this key to a service account's key file. The account of a VM \

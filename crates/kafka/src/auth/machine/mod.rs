@@ -13,7 +13,15 @@ pub(crate) trait Machine {
     /// Returns `None` if the variable is unset or blank.
     fn get(&self, variable: &str) -> Result<Option<String>, String>;
 
+    /// Returns the result of [`text::decode`], whose values the caller must check.
     fn text(&self, file: &Path) -> Result<String, String>;
+
+    /// Returns the text of a file that has no comments.
+    fn checked_text(&self, file: &Path) -> Result<String, String> {
+        let content = self.text(file)?;
+        text::check(&content).map_err(|error| error.to_string())?;
+        Ok(content)
+    }
 
     fn home(&self) -> Option<PathBuf>;
 }

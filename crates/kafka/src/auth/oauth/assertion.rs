@@ -46,14 +46,14 @@ pub(super) fn sign(
         payload.insert("jti".into(), URL_SAFE_NO_PAD.encode(id).into());
     }
     let key_error = |message: String| ConfigError::new(assertion.key.key(), message);
-    let passphrase = assertion.passphrase.as_ref().map(|value| value.resolve(secrets)).transpose()?;
+    let passphrase = assertion.passphrase.as_ref().map(|value| value.resolve_text(secrets)).transpose()?;
     let key = assertion.key.resolve_bytes(secrets)?;
     let key = decrypt_private_key(key.reveal(), passphrase.as_ref()).map_err(key_error)?;
     jwt::sign(assertion.algorithm, &key, header, &Value::Object(payload)).map_err(key_error)
 }
 
 fn read_template(file: &SecretValue, secrets: &SecretAccess) -> Result<Template, ConfigError> {
-    serde_json::from_slice(file.resolve(secrets)?.reveal()).map_err(|error| {
+    serde_json::from_slice(file.resolve_text(secrets)?.reveal()).map_err(|error| {
         let message =
             format!("must be a JSON file with the objects header and payload; see its line {}", error.line());
         ConfigError::new(file.key(), message)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::config::access::SecretAccess;
-use crate::text::decode;
+use crate::text::decode_pem;
 
 /// A system's directory has about 300 entries, which are 250 KiB of certificates.
 const ENTRIES_MAX: usize = 4096;
@@ -39,7 +39,8 @@ pub fn read(directory: &Path, access: &SecretAccess) -> Result<Vec<u8>, String> 
     for path in files {
         match access.read_file(&path) {
             Ok(bytes) => {
-                text.extend(decode(&bytes).into_bytes());
+                let pem = decode_pem(&bytes).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+                text.extend(pem.into_bytes());
                 text.push(b'\n');
             }
             Err(error) => cause = Some(error),

@@ -40,12 +40,30 @@ fn last_value_wins_and_entries_keep_their_first_line() {
     let properties = parse(b"# comment\r\na=1,\\\r\n  2\r\n\r\na 3\r\n");
     let lines: Vec<_> = properties.entries.iter().map(|entry| (entry.line, entry.has_separator)).collect();
     assert_eq!(lines, [(2, true), (5, false)]);
-    assert_eq!((properties.get("a"), properties.get("b")), (Some("3"), None));
+    assert_eq!((properties.get("a"), properties.get("b")), (Ok(Some("3")), Ok(None)));
 }
 
 #[test]
-fn invalid_utf8_is_read_as_iso_8859_1() {
-    assert_eq!(parse(b"# Gen\xe8ve\ncity=Z\xfcrich").get("city"), Some("Zürich"));
+fn a_stray_byte_in_a_comment_is_harmless() {
+    assert_eq!(pairs(b"# Gen\xe8ve\n! \0\ncity=Z\xc3\xbcrich"), [("city".to_owned(), "Zürich".to_owned())]);
+}
+
+#[test]
+fn a_value_that_cannot_be_decoded_is_refused_with_its_line() {
+    let properties = parse(b"city=Bern\nuser=u\ncity=Basel,\\\n  Z\xfcrich\n");
+    let refusal = properties.get("city").unwrap_err().to_string();
+    assert_eq!(refusal, "line 4: a character is not valid UTF-8, as in ISO 8859-1; save the file as UTF-8");
+    assert_eq!(properties.get("user"), Ok(Some("u")));
+    assert_eq!(parse(b"city=Z\xfcrich\ncity=Bern").get("city"), Ok(Some("Bern")));
+}
+
+#[test]
+fn utf16_without_a_byte_order_mark_is_refused() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let properties = parse(&Vec::from_iter("# A\ncity=Bern\n".encode_utf16().flat_map(unit)));
+        assert!(properties.entries.is_empty());
+        assert!(properties.get("city").unwrap_err().message.contains("UTF-16 without a byte order mark"));
+    }
 }
 
 #[test]
@@ -56,7 +74,7 @@ fn every_invalid_line_is_reported_without_its_content() {
         errors,
         ["line 1: a \\u escape needs four hex digits", "line 3: a \\u escape has an unpaired surrogate"]
     );
-    assert_eq!(properties.get("b"), Some("hunter2"));
+    assert_eq!(properties.get("b"), Ok(Some("hunter2")));
     assert!(!format!("{properties:?}").contains("hunter2"));
 }
 
@@ -71,6 +89,7 @@ fn escape(text: &str, fold_every: usize) -> String {
             '\t' => out.push_str("\\t"),
             '\u{c}' => out.push_str("\\f"),
             ' ' | '=' | ':' | '#' | '!' | '\\' => out.extend(['\\', c]),
+            '\0' | '\u{feff}' | '\u{fffd}' => out.push_str(&format!("\\u{:04x}", u32::from(c))),
             c => out.push(c),
         }
         if at % fold_every == fold_every - 1 {
@@ -101,7 +120,8 @@ proptest! {
         }
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for bytes in [text.as_bytes(), little.as_slice(), big.as_slice()] {
+        let forms = [text.as_bytes(), little.as_slice(), big.as_slice()];
+        for bytes in &forms[..if mark.is_empty() { 1 } else { forms.len() }] {
             prop_assert_eq!(&pairs(bytes), &expected, "{:?}", text);
         }
     }

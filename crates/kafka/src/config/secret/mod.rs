@@ -25,7 +25,7 @@ use template::{Part, Template};
 
 use crate::config::ConfigError;
 use crate::config::access::SecretAccess;
-use crate::text::to_utf8;
+use crate::text::decode_exact;
 
 /// Bytes that are hidden in Debug output.
 #[derive(Clone, PartialEq, Eq)]
@@ -164,16 +164,17 @@ impl SecretValue {
         checked.map_err(|message| ConfigError::new(self.key, message))
     }
 
-    /// Returns the secret. A file is decoded with [`to_utf8`], and its trailing line breaks are not part of the
-    /// value. This may block on the file system.
+    /// Returns the secret. A file is decoded as text, and its trailing line breaks are not part of the value. This
+    /// may block on the file system.
     ///
     /// # Errors
     /// Returns a [`ConfigError`] that names the key and the file, variable or fleet key that is unusable.
-    pub fn resolve(&self, access: &SecretAccess) -> Result<Secret, ConfigError> {
+    pub fn resolve_text(&self, access: &SecretAccess) -> Result<Secret, ConfigError> {
         self.read(access, true).map_err(|message| ConfigError::new(self.key, message))
     }
 
-    /// Works like [`resolve`](Self::resolve), but returns the exact bytes of a file.
+    /// Works like [`resolve_text`](Self::resolve_text) for a value that may be binary, such as a key store. `file:`
+    /// gives the exact bytes.
     ///
     /// # Errors
     /// Returns the same errors.
@@ -181,31 +182,23 @@ impl SecretValue {
         self.read(access, false).map_err(|message| ConfigError::new(self.key, message))
     }
 
-    /// Works like [`resolve`](Self::resolve) for a value that must be text.
-    ///
-    /// # Errors
-    /// Returns the same errors, and an error if the value is not UTF-8.
-    pub fn resolve_text(&self, access: &SecretAccess) -> Result<Secret, ConfigError> {
-        let secret = self.resolve(access)?;
-        match std::str::from_utf8(secret.reveal()) {
-            Ok(_) => Ok(secret),
-            Err(_) => Err(ConfigError::new(self.key, "the value is not UTF-8 text; save its file as UTF-8")),
-        }
-    }
-
     fn read(&self, access: &SecretAccess, is_text: bool) -> Result<Secret, String> {
         match &self.source {
             SecretSource::Literal(secret) => Ok(secret.clone()),
-            SecretSource::File(path) => read_file(path, access, is_text).map(Secret::from),
+            SecretSource::File(path) => {
+                let bytes = access.read_file(path).map_err(|e| file_error(path, &e))?;
+                let content = if is_text { text_of(path, &bytes)?.into_bytes() } else { bytes };
+                non_empty(path, content).map(Secret::from)
+            }
             SecretSource::Variable(name) => match read_variable(name, access)? {
                 value if value.is_empty() => Err(variable_error(name, "it is empty")),
                 value => Ok(value.into_bytes().into()),
             },
-            SecretSource::Template(template) => template.expand(access),
+            SecretSource::Template(template) => template.expand(access, is_text),
             SecretSource::Stored(stored) => {
                 let secret = access.decrypt(self.key, stored)?;
                 match std::str::from_utf8(secret.reveal()) {
-                    Ok(text) if has_placeholder(text) => Template::parse(text)?.expand(access),
+                    Ok(text) if has_placeholder(text) => Template::parse(text)?.expand(access, is_text),
                     _ => Ok(secret),
                 }
             }
@@ -217,15 +210,14 @@ fn is_variable_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(['=', '\0'])
 }
 
-fn read_file(path: &Path, access: &SecretAccess, is_text: bool) -> Result<Vec<u8>, String> {
-    let mut bytes = access.read_file(path).map_err(|e| file_error(path, &e))?;
-    if is_text {
-        bytes = to_utf8(&bytes).into_owned();
-    }
-    while is_text && matches!(bytes.last(), Some(b'\n' | b'\r')) {
-        bytes.pop();
-    }
-    if bytes.is_empty() { Err(file_error(path, "it is empty")) } else { Ok(bytes) }
+/// Returns the text of a file without its trailing line breaks.
+fn text_of(path: &Path, bytes: &[u8]) -> Result<String, String> {
+    let text = decode_exact(bytes).map_err(|error| file_error(path, &error.to_string()))?;
+    Ok(text.trim_end_matches(['\n', '\r']).to_owned())
+}
+
+fn non_empty(path: &Path, content: Vec<u8>) -> Result<Vec<u8>, String> {
+    if content.is_empty() { Err(file_error(path, "it is empty")) } else { Ok(content) }
 }
 
 fn read_variable(name: &str, access: &SecretAccess) -> Result<String, String> {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Secret, file_error, is_variable_name, read_file, read_variable, without_controls};
+use super::{Secret, file_error, is_variable_name, non_empty, read_variable, text_of, without_controls};
 use crate::config::access::{FILE_BYTES_MAX, SecretAccess};
 use crate::config::properties;
 
@@ -56,19 +56,29 @@ impl Template {
         &self.0
     }
 
-    pub(super) fn expand(&self, access: &SecretAccess) -> Result<Secret, String> {
+    pub(super) fn expand(&self, access: &SecretAccess, is_text: bool) -> Result<Secret, String> {
         let mut bytes = Vec::new();
         for part in self.parts() {
             match part {
                 Part::Text(text) => bytes.extend_from_slice(text.reveal()),
                 Part::Variable(name) => bytes.extend_from_slice(read_variable(name, access)?.as_bytes()),
-                Part::File(path) => bytes.extend_from_slice(&read_file(path, access, true)?),
+                Part::File(path) => {
+                    let content = access.read_file(path).map_err(|e| file_error(path, &e))?;
+                    let content = match text_of(path, &content) {
+                        Ok(text) => text.into_bytes(),
+                        Err(error) if is_text => return Err(error),
+                        // A binary secret keeps its bytes.
+                        Err(_) => content,
+                    };
+                    bytes.extend(non_empty(path, content)?);
+                }
                 Part::Property { path, key } => {
                     let content = access.read_file(path).map_err(|e| file_error(path, &e))?;
                     let file = properties::parse(&content);
                     let missing =
                         || file_error(path, &format!("it has no property '{}'", without_controls(key)));
-                    bytes.extend_from_slice(file.get(key).ok_or_else(missing)?.as_bytes());
+                    let value = file.get(key).map_err(|error| file_error(path, &error.to_string()))?;
+                    bytes.extend_from_slice(value.ok_or_else(missing)?.as_bytes());
                 }
             }
             if bytes.len() as u64 > FILE_BYTES_MAX {

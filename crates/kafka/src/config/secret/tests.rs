@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::access::Decrypt;
+use crate::text::tests::saved_forms;
 
 fn value(text: &str) -> SecretValue {
     SecretValue::new("sasl.password", text).unwrap()
@@ -20,10 +21,42 @@ fn a_rotated_file_is_seen_by_the_next_use() {
     let (reference, access) = (value(&format!("file:{}", path.display())), SecretAccess::default());
     for text in ["first\n", "second", "third\r\n"] {
         std::fs::write(&path, text).unwrap();
-        assert_eq!(reference.resolve(&access).unwrap().reveal(), text.trim_end().as_bytes());
+        assert_eq!(reference.resolve_text(&access).unwrap().reveal(), text.trim_end().as_bytes());
         assert_eq!(reference.resolve_bytes(&access).unwrap().reveal(), text.as_bytes());
     }
     assert_eq!(reference, value(&format!("file:{}", path.display())), "equal as configured");
+}
+
+#[test]
+fn a_file_is_read_in_every_saved_form() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = directory.path().display();
+    for bytes in saved_forms(" p\u{e4}ss \n") {
+        std::fs::write(directory.path().join("secret"), &bytes).unwrap();
+        for reference in [format!("file:{folder}/secret"), format!("${{directory:{folder}:secret}}")] {
+            assert_eq!(resolved(&reference).unwrap(), " p\u{e4}ss ", "{bytes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_decoded_is_no_text_but_keeps_its_bytes() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = directory.path().display();
+    let whole = [format!("file:{folder}/secret"), format!("${{directory:{folder}:secret}}")];
+    for (bytes, cause) in [
+        (&b"a=b\nkey=p\xe4ss\n"[..], "line 2: a character is not"),
+        (b"k\0e\0y\0", "line 1: the text has a zero"),
+    ] {
+        std::fs::write(directory.path().join("secret"), bytes).unwrap();
+        for reference in whole.iter().chain([&format!("${{file:{folder}/secret:key}}")]) {
+            let refusal = resolved(reference).unwrap_err();
+            assert!(refusal.starts_with(&format!("cannot read {folder}/secret: {cause}")), "{refusal}");
+        }
+        for reference in &whole {
+            assert_eq!(value(reference).resolve_bytes(&SecretAccess::default()).unwrap().reveal(), bytes);
+        }
+    }
 }
 
 #[test]
@@ -55,13 +88,11 @@ fn an_unresolvable_reference_names_the_location() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(at("empty"), "\n").unwrap();
-    std::fs::write(at("binary"), [0xfe, 0xed]).unwrap();
     let cannot_read = |name: &str, cause: &str| format!("cannot read {}: {cause}", at(name));
     for (text, message) in [
         (format!("file:{}", at("gone")), cannot_read("gone", "No such file or directory (os error 2)")),
         (format!("file:{}", at("empty")), cannot_read("empty", "it is empty")),
         (format!("file:{}", at("")), cannot_read("", "it is not a regular file")),
-        (format!("file:{}", at("binary")), "the value is not UTF-8 text; save its file as UTF-8".to_owned()),
         (format!("${{file:{}:user}}", at("empty")), cannot_read("empty", "it has no property 'user'")),
     ] {
         assert_eq!(resolved(&text), Err(message));
@@ -107,8 +138,8 @@ fn a_stored_secret_needs_keys_and_may_contain_placeholders() {
     let stored = |key, id| {
         value(&StoredSecret { key: KeyId(key), id, data: b"p=${env:PATH}".to_vec().into() }.to_text())
     };
-    assert!(stored(1, 7).resolve(&SecretAccess::default()).is_err());
-    let secret = stored(1, 7).resolve(&SecretAccess::default().with_keys(Arc::new(NoCipher))).unwrap();
+    assert!(stored(1, 7).resolve_text(&SecretAccess::default()).is_err());
+    let secret = stored(1, 7).resolve_text(&SecretAccess::default().with_keys(Arc::new(NoCipher))).unwrap();
     assert_eq!(secret.reveal(), format!("p={}", std::env::var("PATH").unwrap()).as_bytes());
     assert_eq!(stored(1, 7), stored(2, 7), "another fleet key does not change the config");
     assert_ne!(stored(1, 7), stored(1, 8));

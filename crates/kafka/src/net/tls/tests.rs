@@ -337,7 +337,7 @@ fn pem_is_read_in_every_saved_form_from_a_file_and_a_directory() {
     let file = directory.path().join("both.pem");
     // The directory's first file has another encoding than the one that is tested.
     std::fs::write(directory.path().join("about.pem"), "# Trusted authorities\n").unwrap();
-    for bytes in crate::text::saved_forms(&(made.cert.pem() + &made.signing_key.serialize_pem())) {
+    for bytes in crate::text::tests::saved_forms(&(made.cert.pem() + &made.signing_key.serialize_pem())) {
         std::fs::write(&file, &bytes).unwrap();
         let (file, folder) = (file.to_str().unwrap(), directory.path().to_str().unwrap());
         for trusted in [file, folder] {

@@ -34,6 +34,18 @@ fn source() -> Value {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_body_that_cannot_be_decoded_is_rejected_with_its_line() {
+    let node = TestNode::start().await;
+    let request = Request::post(CLUSTERS).header("content-type", "application/json");
+    let reply = node.send(request.body(Body::from(&b"{\n\"name\": \"k\xe4se\"}"[..]))).await;
+    let (status, _, message) = reply.error();
+    assert!(
+        status == 400 && message.starts_with("request body: line 2: a character is not valid"),
+        "{reply:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_invalid_body_is_rejected_with_the_name_of_the_field() {
     let node = TestNode::start().await;
     for (body, message) in [

@@ -49,7 +49,7 @@ fn stored(node: &TestNode, cluster: &str) -> String {
 }
 
 fn resolved(node: &TestNode, text: &str) -> String {
-    let secret = SecretValue::new(PASSWORD, text).unwrap().resolve(&node.api.secrets.access()).unwrap();
+    let secret = SecretValue::new(PASSWORD, text).unwrap().resolve_text(&node.api.secrets.access()).unwrap();
     String::from_utf8(secret.reveal().to_vec()).unwrap()
 }
 

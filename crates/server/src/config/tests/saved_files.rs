@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use kafka::text::saved_forms;
 use peers::Token;
 
 use super::settings;
@@ -12,9 +11,14 @@ use crate::peering::membership;
 
 fn in_every_form(text: &str, check: impl Fn(&str)) {
     let file = tempfile::NamedTempFile::new().unwrap();
-    for bytes in saved_forms(text) {
-        std::fs::write(file.path(), bytes).unwrap();
-        check(file.path().to_str().unwrap());
+    for end in ["\n", "\r\n", "\r"] {
+        let marked = format!("\u{feff}{}", text.replace('\n', end));
+        let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+        let plain = text.replace('\n', end).into_bytes();
+        for bytes in [plain, marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            std::fs::write(file.path(), bytes).unwrap();
+            check(file.path().to_str().unwrap());
+        }
     }
 }
 
@@ -40,15 +44,35 @@ fn a_join_token_is_read() {
     });
 }
 
+/// A node of 0.5.0 offers and accepts the bytes of its file too, so it shares a file in any form with this version.
 #[test]
-fn the_shared_join_secret_counts_as_text_and_as_bytes() {
-    let secret = "a long secret that has\ntwo lines\n";
-    in_every_form(secret, |path| {
+fn the_shared_join_secret_is_the_bytes_of_its_file() {
+    let check = |path: &str| {
         let settings = settings(&["--data-dir", "/data", "--join-token-file", path], &[], None).unwrap();
-        let shared = settings.peering(([127, 0, 0, 1], 1).into()).unwrap().shared;
-        assert_eq!(shared[0], Token::shared(secret.as_bytes()).unwrap());
-        assert!(shared.contains(&Token::shared(&std::fs::read(path).unwrap()).unwrap()));
-    });
+        let shared = settings.peering(([127, 0, 0, 1], 1).into()).unwrap().shared.unwrap();
+        assert_eq!(&*shared.secret, std::fs::read(path).unwrap().trim_ascii());
+    };
+    in_every_form("a long secret that has\ntwo lines\n", check);
+    let binary = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(binary.path(), b"\xff\xfe\0\xd8\r\n".repeat(6)).unwrap();
+    check(binary.path().to_str().unwrap());
+}
+
+#[test]
+fn a_token_or_a_key_that_cannot_be_decoded_is_refused_with_its_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    let refusal = |error: anyhow::Error| format!("{error:#}");
+    std::fs::write(path, b"# Z\xfcrich\n-----BEGIN \xfc").unwrap();
+    let own = OwnCertificates { certificate: path.into(), key: path.into(), authority: path.into() };
+    for (refusal, line) in [
+        (refusal(join_token(&format!("file:{path}")).unwrap_err().into()), 1),
+        (KeySet::parse(&key_file::read(file.path()).unwrap()).unwrap_err(), 2),
+        (refusal(membership::material(&own).err().unwrap()), 2),
+        (refusal(settings::pem::PemFile::read("--tls-cert", file.path()).err().unwrap()), 2),
+    ] {
+        assert!(refusal.contains(&format!("line {line}: a character is not valid UTF-8")), "{refusal}");
+    }
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl ApiKey {
     /// Parses one line. Returns `None` for an empty line or a comment.
     fn parse(line: &str) -> Result<Option<Self>, String> {
         let list = |names: &str| names.split(',').map(String::from).collect::<Vec<_>>();
-        let all: Vec<&str> = fields(line).collect();
+        let all: Vec<&str> = line.split_ascii_whitespace().collect();
         let (fields, sources) = match all.last().and_then(|last| last.strip_prefix(SOURCES_PREFIX)) {
             Some(sources) if all.len() > 1 => (&all[..all.len() - 1], list(sources)),
             _ => (&all[..], Vec::new()),
@@ -136,6 +136,9 @@ impl KeySet {
         let mut hashes = BTreeSet::new();
         for (index, line) in text.lines().enumerate() {
             let error = |reason: &str| format!("line {}: {reason}", index + 1);
+            if !line.trim_ascii_start().starts_with('#') {
+                kafka::text::check_from(index + 1, line).map_err(|error| error.to_string())?;
+            }
             let Some(key) = ApiKey::parse(line).map_err(|reason| error(&reason))? else { continue };
             if !names.insert(key.name.clone()) {
                 return Err(error("an earlier key has the same name; delete one of the two lines"));
@@ -165,7 +168,7 @@ impl KeySet {
 
 /// Returns the text of a valid file without the named key. Comments and all other lines are kept.
 pub fn without_key(text: &str, name: &str) -> String {
-    text.split_inclusive('\n').filter(|line| fields(line).next() != Some(name)).collect()
+    text.split_inclusive('\n').filter(|line| line.split_ascii_whitespace().next() != Some(name)).collect()
 }
 
 /// Reads the text of a file.
@@ -183,11 +186,6 @@ pub fn read(path: &Path) -> io::Result<String> {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
     Ok(kafka::text::decode(&bytes))
-}
-
-/// Splits a line at white space. Some editors put a byte order mark before the first line.
-fn fields(line: &str) -> impl Iterator<Item = &str> {
-    line.trim_start_matches('\u{feff}').split_ascii_whitespace()
 }
 
 fn hash(secret: &str) -> String {

@@ -8,7 +8,7 @@ const ABC: &str = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff
 
 #[test]
 fn a_key_is_found_by_its_secret_and_name() {
-    let set = KeySet::parse(&format!("\u{feff}# Keys\r\n\r\n  ci\tOperator {ABC} west,north\r\n")).unwrap();
+    let set = KeySet::parse(&format!("# Keys\r\n\r\n  ci\tOperator {ABC} west,north\r\n")).unwrap();
     let key = set.find(Some("ci"), "abc").unwrap();
     assert_eq!(key.line(), format!("ci operator {ABC} west,north"));
     assert_eq!(set.find(None, "abc"), Some(key));
