@@ -16,12 +16,6 @@ pub struct Element<'a> {
     pub encoded: &'a [u8],
 }
 
-/// The fields of an X.509 certificate by which a client certificate is checked and chosen.
-pub struct Certificate<'a> {
-    pub issuer: Element<'a>,
-    pub public_key: Element<'a>,
-}
-
 /// Returns the consecutive elements that fill `bytes`, or `None` if an element is malformed or truncated.
 pub fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut found = Vec::new();
@@ -59,19 +53,6 @@ pub fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     }
     encoded.extend(content);
     encoded
-}
-
-/// Parses a certificate of any X.509 version (RFC 5280, section 4.1).
-pub fn certificate(bytes: &[u8]) -> Option<Certificate<'_>> {
-    let [signed, _algorithm, _signature] = sequence(bytes)?[..] else { return None };
-    let fields = sequence(signed.encoded)?;
-    let has_version = fields.first()?.tag == FIELD_0;
-    match fields[usize::from(has_version)..] {
-        [_serial, _algorithm, issuer, _validity, _subject, public_key, ..] => {
-            Some(Certificate { issuer, public_key })
-        }
-        _ => None,
-    }
 }
 
 #[cfg(test)]

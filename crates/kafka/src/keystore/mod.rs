@@ -122,7 +122,9 @@ pub fn certificates(
 
 fn der_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let found = der::elements(bytes)
-        .filter(|found| found.iter().all(|element| der::certificate(element.encoded).is_some()))
+        .filter(|found| {
+            found.iter().all(|element| x509_parser::parse_x509_certificate(element.encoded).is_ok())
+        })
         .ok_or_else(|| {
             StoreError::content("is truncated, or is not a certificate or store in PEM, DER, PKCS12 or JKS")
         })?;

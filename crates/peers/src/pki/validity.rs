@@ -1,18 +1,7 @@
 //! Reads the validity period of a certificate (RFC 5280 section 4.1), which rustls does not expose.
-//!
-//! Only the validity period is decoded. A strict decoder of the whole certificate would reject certificates
-//! that rustls accepts, such as those with a long serial number.
 
-use der::asn1::{AnyRef, GeneralizedTime};
-use der::{Decode as _, SliceReader, Tag, TagNumber, Tagged as _};
 use rustls::pki_types::CertificateDer;
-
-/// The tag of the version field, which only an X.509 version 1 certificate omits.
-const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
-
-/// The Gregorian calendar repeats every 400 years, which have 146,097 days.
-const CYCLE_YEARS: u16 = 400;
-const CYCLE_MS: i64 = 146_097 * 24 * 60 * 60 * 1_000;
+use x509_parser::parse_x509_certificate;
 
 /// The validity period of a certificate, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,46 +13,13 @@ pub struct Validity {
 impl Validity {
     /// Returns the validity period, or `None` if the bytes are not an X.509 certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let mut certificate = sequence(&mut SliceReader::new(certificate).ok()?)?;
-        let mut fields = sequence(&mut certificate)?;
-        // The version, serial number, signature algorithm and issuer precede the validity period.
-        for tag in [VERSION, Tag::Integer, Tag::Sequence, Tag::Sequence] {
-            element(&mut fields, tag)?;
-        }
-        let mut validity = sequence(&mut fields)?;
-        Some(Self { not_before_ms: time_ms(&mut validity)?, not_after_ms: time_ms(&mut validity)? })
+        let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+        let period = parsed.validity();
+        Some(Self {
+            not_before_ms: period.not_before.timestamp() * 1_000,
+            not_after_ms: period.not_after.timestamp() * 1_000,
+        })
     }
-}
-
-/// Returns the contents of the next element, if the element has the given tag.
-fn element<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
-    AnyRef::decode(reader).ok().filter(|element| element.tag() == tag).map(AnyRef::value)
-}
-
-fn sequence<'a>(reader: &mut SliceReader<'a>) -> Option<SliceReader<'a>> {
-    SliceReader::new(element(reader, Tag::Sequence)?).ok()
-}
-
-/// Reads a time, in milliseconds since the Unix epoch.
-///
-/// `der` cannot represent a time before 1970, but an operator's root certificate may start earlier. Such
-/// a time is decoded whole calendar cycles later, and then moved back.
-fn time_ms(reader: &mut SliceReader<'_>) -> Option<i64> {
-    let time = AnyRef::decode(reader).ok()?;
-    let text = str::from_utf8(time.value()).ok()?;
-    let (century, text) = match time.tag() {
-        // A two-digit year is between 1950 and 2049.
-        Tag::UtcTime => (if text < "50" { "20" } else { "19" }, text),
-        Tag::GeneralizedTime => text.split_at_checked(2)?,
-        _ => return None,
-    };
-    let (year, rest) = text.split_at_checked(2)?;
-    let year: u16 = format!("{century}{year}").parse().ok()?;
-    let cycles = 1970u16.saturating_sub(year).div_ceil(CYCLE_YEARS);
-    let moved = format!("{}{rest}", year + cycles * CYCLE_YEARS);
-    let moved: GeneralizedTime =
-        AnyRef::new(Tag::GeneralizedTime, moved.as_bytes()).ok()?.decode_as().ok()?;
-    Some(i64::try_from(moved.to_unix_duration().as_millis()).ok()? - i64::from(cycles) * CYCLE_MS)
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
+use x509_parser::parse_x509_certificate;
 
 use crate::config::ConfigError;
-use crate::keystore::der::{self, Element, FIELD_1, OCTET_STRING, SEQUENCE};
+use crate::keystore::der::{self, FIELD_1, OCTET_STRING, SEQUENCE};
 use crate::keystore::{KeyEntry, provider};
 
 /// The encoded object identifier 1.2.840.10045.2.1, which marks an elliptic curve key.
@@ -28,9 +29,9 @@ impl Identity {
         let leaf = chain
             .first()
             .ok_or_else(|| ConfigError::new(chain_name, "contains a private key without a certificate"))?;
-        let public_key = der::certificate(leaf)
-            .ok_or_else(|| ConfigError::new(chain_name, "the first certificate cannot be parsed"))?
-            .public_key;
+        let (_, leaf) = parse_x509_certificate(leaf)
+            .map_err(|_| ConfigError::new(chain_name, "the first certificate cannot be parsed"))?;
+        let public_key = leaf.tbs_certificate.subject_pki.raw;
         let (key, other_cause) = match with_public_key(&key, public_key) {
             Some(completed) => (completed, " or does not match its certificate"),
             None => (key, ""),
@@ -42,7 +43,7 @@ impl Identity {
             );
             ConfigError::new(key_name, message)
         })?;
-        if signer.public_key().is_some_and(|own| own[..] != *public_key.encoded) {
+        if signer.public_key().is_some_and(|own| own[..] != *public_key) {
             let message = format!(
                 "does not match the first certificate in {chain_name}; the chain must start with the client \
                  certificate, followed by its CAs"
@@ -55,7 +56,7 @@ impl Identity {
 
 /// Adds the certificate's public key to an elliptic curve key that lacks it (RFC 5915). Java omits that field.
 /// ring requires it, and verifies it against the private key. Returns `None` for every other key.
-fn with_public_key(key: &PrivateKeyDer<'_>, public_key: Element<'_>) -> Option<PrivateKeyDer<'static>> {
+fn with_public_key(key: &PrivateKeyDer<'_>, public_key: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let [version, algorithm, private, ..] = der::sequence(key.secret_der())?[..] else { return None };
     if !algorithm.content.starts_with(ELLIPTIC_CURVE) {
         return None;
@@ -64,7 +65,7 @@ fn with_public_key(key: &PrivateKeyDer<'_>, public_key: Element<'_>) -> Option<P
     if der::elements(fields)?.iter().any(|field| field.tag == FIELD_1) {
         return None;
     }
-    let [_algorithm, point] = der::sequence(public_key.encoded)?[..] else { return None };
+    let [_algorithm, point] = der::sequence(public_key)?[..] else { return None };
     let private = der::encode(SEQUENCE, &[fields, &der::encode(FIELD_1, &[point.encoded])]);
     let private = der::encode(OCTET_STRING, &[&private]);
     let completed = der::encode(SEQUENCE, &[version.encoded, algorithm.encoded, &private]);

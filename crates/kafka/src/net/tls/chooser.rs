@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
+use x509_parser::parse_x509_certificate;
 
 use crate::config::material::Identity;
-use crate::keystore::der;
 
 /// Chooses the client certificate for each handshake. Like the Java client, it prefers a chain from a CA that
 /// the broker names. If no chain fits, it still sends one, so that the broker reports the reason.
@@ -34,8 +34,8 @@ impl ResolvesClientCert for CertificateChooser {
     fn resolve(&self, authorities: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let can_sign = |candidate: &Arc<CertifiedKey>| candidate.key.choose_scheme(schemes).is_some();
         let is_named = |candidate: &Arc<CertifiedKey>| {
-            let mut chain = candidate.cert.iter().filter_map(|certificate| der::certificate(certificate));
-            chain.any(|certificate| authorities.contains(&certificate.issuer.encoded))
+            let mut chain = candidate.cert.iter().filter_map(|der| parse_x509_certificate(der).ok());
+            chain.any(|(_, certificate)| authorities.contains(&certificate.issuer().as_raw()))
         };
         let preferred =
             self.candidates.iter().position(|candidate| can_sign(candidate) && is_named(candidate));

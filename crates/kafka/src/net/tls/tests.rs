@@ -10,7 +10,7 @@ use rustls::client::ResolvesClientCert;
 use super::*;
 use crate::config::material::{Decoded, Identity, decrypt_private_key};
 use crate::config::secret::Secret;
-use crate::keystore::{self, EncodedKey, Passwords, StoreError, der};
+use crate::keystore::{self, EncodedKey, Passwords, StoreError};
 
 const STORE: &str = "store-secret";
 const KEY: &str = "key-secret";
@@ -248,7 +248,8 @@ fn the_broker_chooses_among_several_keys() {
             decode(&[("ssl.keystore.location", location.as_str()), ("ssl.keystore.password", STORE)]);
         let chooser = CertificateChooser::new(&decoded.unwrap().identities);
         for leaf in [certificate("client.pem"), certificate("other.pem")] {
-            let authority = der::certificate(&leaf).unwrap().issuer.encoded;
+            let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).unwrap();
+            let authority = parsed.issuer().as_raw();
             let chosen = chooser.resolve(&[authority], &[SignatureScheme::ECDSA_NISTP256_SHA256]).unwrap();
             assert_eq!(chosen.cert[0], leaf, "{name}");
         }
