@@ -2,23 +2,20 @@
 //!
 //! The manual pages `sd_notify(3)` and `systemd.exec(5)` describe both protocols. Without systemd, nothing changes.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, StderrLock, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::pin::pin;
 use std::time::Duration;
 
+use sd_notify::NotifyState;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// The time after which a node that waits for its peers counts as started. An operator may start them only when
 /// `systemctl start` has returned. A join is normally rejected much sooner.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
-/// A notification waits only while systemd's queue is full.
-const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Awaits the last part of a node's startup. Unless that fails early, `systemctl start` succeeds.
 pub async fn report_startup<T>(startup: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -35,22 +32,9 @@ pub async fn report_startup<T>(startup: impl Future<Output = anyhow::Result<T>>)
 }
 
 fn notify_ready(status: &str) {
-    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let sent = UnixDatagram::unbound().and_then(|socket| {
-        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-        socket.send_to_addr(format!("READY=1\nSTATUS={status}").as_bytes(), &socket_address(&name)?)
-    });
-    if let Err(error) = sent {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(status)]) {
         tracing::warn!(%error, "cannot report the start to systemd (NOTIFY_SOCKET)");
     }
-}
-
-fn socket_address(name: &OsStr) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
-        return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
-    }
-    SocketAddr::from_pathname(name)
 }
 
 /// Writes the log to stderr. If that is the journal, each line begins with its priority, which the journal removes.

@@ -121,10 +121,8 @@ pub fn render(
             .counters
             .for_each_series(|metric, labels, value| *gauges.sample(metric, labels) = value as f64);
     }
-    if let Some(process) = process::read() {
-        for (metric, value) in process {
-            *gauges.sample(metric, &[]) = value;
-        }
+    for (metric, value) in process::read() {
+        *gauges.sample(metric, &[]) = value;
     }
     write(out, &gauges);
 }
