@@ -6,6 +6,7 @@
 //! - [`backoff`] computes retry delays.
 //! - [`batch`] joins concurrent requests.
 //! - [`declared_metric`] declares metrics.
+//! - [`file`](mod@file) replaces a file atomically.
 
 // The simulation runs this crate, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
@@ -16,4 +17,5 @@ pub mod clock;
 pub mod critical;
 pub mod declared_metric;
 pub mod entropy;
+pub mod file;
 pub mod stream;

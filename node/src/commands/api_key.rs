@@ -1,8 +1,7 @@
 //! `lockstep api-key`: edits an API keys file. The command contacts no node.
 
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -10,6 +9,7 @@ use cli::Failure;
 use cli::output::{self, Format};
 use operations::caller::Role;
 use runtime::entropy::Entropy;
+use runtime::file::Access;
 use serde_json::{Value, json};
 use server::api::auth::key_file::{self, ApiKey, FILE_BYTES_MAX, KeySet};
 
@@ -23,9 +23,6 @@ const CREATE_EXAMPLE: &str = "\
 Examples:
   lockstep api-key create alice --role admin --file api-keys > alice.key
   lockstep api-key create team-west --role operator --cluster west --source east --file api-keys";
-
-/// The mode of a new file. Only its owner can read and write it.
-const NEW_FILE_MODE: u32 = 0o600;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLE)]
@@ -187,7 +184,7 @@ struct LockedFile {
     /// The file's path, with symbolic links resolved.
     path: PathBuf,
     /// The lock is on the directory, because the file itself is replaced.
-    directory: File,
+    _directory: File,
 }
 
 impl LockedFile {
@@ -198,45 +195,20 @@ impl LockedFile {
         };
         let directory = File::open(path.parent().unwrap_or(&path))?;
         directory.lock()?;
-        Ok(Self { path, directory })
+        Ok(Self { path, _directory: directory })
     }
 
     /// Replaces the file atomically, so that a node reads either the old or the new version.
     fn replace(&self, text: &str) -> io::Result<()> {
-        let mut temporary = self.path.clone().into_os_string();
-        temporary.push(format!(".{:016x}.tmp", u64::from_le_bytes(Entropy::system().bytes())));
-        let file = OpenOptions::new().write(true).create_new(true).mode(NEW_FILE_MODE).open(&temporary)?;
-        if let Err(error) = self.fill(file, text).and_then(|()| fs::rename(&temporary, &self.path)) {
-            // The first error explains the failure.
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
-        self.directory.sync_all()
-    }
-
-    /// Writes the new version. It keeps the owner and mode of the old version, so that the node can still read
-    /// the file after root has changed it.
-    fn fill(&self, mut file: File, text: &str) -> io::Result<()> {
-        match fs::metadata(&self.path) {
-            Ok(old) => {
-                let new = file.metadata()?;
-                if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
-                    fchown(&file, Some(old.uid()), Some(old.gid())).map_err(|error| {
-                        io::Error::other(format!("cannot keep its owner and group: {error}; run as root"))
-                    })?;
-                }
-                file.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
+        runtime::file::replace(&self.path, text.as_bytes(), Access::Unchanged)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
     use super::*;
 
     fn key(number: u8) -> ApiKey {

@@ -4,24 +4,22 @@
 //! are readable without the wrapping key, so that `node recover` can tell which keys a node holds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kafka::config::secret::KeyId;
+use runtime::file::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use super::cipher::{FleetKey, Material};
 use super::wrapping::Wrapping;
 
 pub const KEY_FILE: &str = "secret-keys.json";
-const UNFINISHED: &str = "secret-keys.json.new";
 const VERSION: u32 = 1;
-const FILE_MODE: u32 = 0o600;
 
 const FETCH_AGAIN: &str = "If another node of the fleet has the keys, you can instead move the file away, and \
                            this node fetches them again";
@@ -95,25 +93,16 @@ impl KeyFile {
         };
         let content = Content { version: VERSION, keys: keys.values().map(entry).collect::<Result<_, _>>()? };
         let path = self.data_dir.join(KEY_FILE);
-        self.replace(&path, &content).map_err(|error| format!("cannot write {}: {error}", path.display()))
+        Self::replace(&path, &content).map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
-    fn replace(&self, path: &Path, content: &Content) -> io::Result<()> {
-        self.remove_unfinished()?;
-        let unfinished = self.data_dir.join(UNFINISHED);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&unfinished)?;
-        file.write_all(&serde_json::to_vec_pretty(content)?)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, path)?;
-        File::open(&self.data_dir)?.sync_all()
+    fn replace(path: &Path, content: &Content) -> io::Result<()> {
+        file::replace(path, &serde_json::to_vec_pretty(content)?, Access::Private)
     }
 
     /// Removes what an interrupted write left. That file may hold keys that are not wrapped.
     pub(super) fn remove_unfinished(&self) -> io::Result<()> {
-        match fs::remove_file(self.data_dir.join(UNFINISHED)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
+        file::remove_unfinished(&self.data_dir.join(KEY_FILE))
     }
 }
 

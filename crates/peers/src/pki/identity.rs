@@ -4,9 +4,8 @@
 //! The key is generated once and never leaves the directory. Files are replaced atomically, so a crash leaves
 //! either the old or the new version.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -15,6 +14,7 @@ use catalog::NodeId;
 use catalog::fleet::FleetId;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
+use runtime::file::{self, Access};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
@@ -23,9 +23,6 @@ use crate::pki::names;
 const KEY_FILE: &str = "peer.key";
 const CERTIFICATE_FILE: &str = "peer.crt";
 const AUTHORITIES_FILE: &str = "peer-ca.crt";
-
-/// Only the owner may read and write the files.
-const MODE: u32 = 0o600;
 
 /// The PEM line length from RFC 7468.
 const PEM_LINE_CHARACTERS: usize = 64;
@@ -163,20 +160,8 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
 
 /// Replaces a file atomically and durably.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), IdentityError> {
-    let written = || -> io::Result<()> {
-        let new = path.with_extension("new");
-        // A temporary file left by a crash may have different permissions.
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
-    };
-    written().map_err(|source| IdentityError::File { path: path.to_owned(), source })
+    file::replace(path, text.as_bytes(), Access::Private)
+        .map_err(|source| IdentityError::File { path: path.to_owned(), source })
 }
 
 fn to_pem<'a>(label: &str, contents: impl IntoIterator<Item = &'a [u8]>) -> String {
@@ -223,19 +208,10 @@ mod tests {
         assert_eq!((loaded.node, loaded.fleet), (NodeId(7), saved.fleet));
         for name in [KEY_FILE, CERTIFICATE_FILE, AUTHORITIES_FILE] {
             let mode = fs::metadata(directory.path().join(name)).expect("a file").permissions().mode();
-            assert_eq!(mode & 0o777, MODE, "{name}");
+            assert_eq!(mode & 0o777, 0o600, "{name}");
         }
         let left = fs::read_dir(directory.path()).expect("a directory").count();
         assert_eq!(left, 3, "no temporary file is left");
-    }
-
-    #[test]
-    fn a_temporary_file_left_by_a_crash_is_harmless() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let saved = identity(directory.path());
-        fs::write(directory.path().join("peer.new"), "half of").expect("written");
-        saved.save(directory.path()).expect("saves");
-        assert!(Identity::load(directory.path()).expect("loads").is_some());
     }
 
     #[test]

@@ -2,19 +2,18 @@
 //!
 //! The file is only a cache. A node that cannot read or write it logs a warning, and depends on the provider.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use runtime::file::{self, Access};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::token::SigningKey;
 
 const FILE: &str = "oidc-keys.json";
-const FILE_MODE: u32 = 0o600;
 const HOUR_MS: u64 = 3_600_000;
 /// The age up to which stored keys are used. Tokens rarely live longer, and the issuer may have withdrawn a key since.
 const AGE_MAX_MS: u64 = 24 * HOUR_MS;
@@ -89,12 +88,7 @@ impl KeyFile {
     }
 
     fn replace(&self, content: &Content) -> io::Result<()> {
-        let unfinished = self.path.with_extension("new");
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(&unfinished)?;
-        file.write_all(&serde_json::to_vec_pretty(content)?)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, &self.path)
+        file::replace(&self.path, &serde_json::to_vec_pretty(content)?, Access::Private)
     }
 }
 
@@ -144,13 +138,15 @@ mod tests {
     #[test]
     fn a_failed_write_leaves_no_withdrawn_key_and_is_repeated() {
         let directory = tempfile::tempdir().unwrap();
-        let file = KeyFile::new(directory.path(), ISSUER);
+        let mut file = KeyFile::new(directory.path(), ISSUER);
         file.store(&keys("a"), 0);
-        let obstacle = file.path.with_extension("new");
-        fs::create_dir(&obstacle).unwrap();
+        // The longest possible name leaves no room for the name of a temporary file.
+        let usual = std::mem::replace(&mut file.path, directory.path().join("k".repeat(255)));
+        fs::rename(&usual, &file.path).unwrap();
+        assert_eq!(file.load(1).len(), 1);
         file.store(&keys("b"), 1);
         assert!(file.load(1).is_empty());
-        fs::remove_dir(&obstacle).unwrap();
+        file.path = usual;
         file.store(&keys("b"), 2);
         assert_eq!(file.load(2)[0].id.as_deref(), Some("b"));
     }
