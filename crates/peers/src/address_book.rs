@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use catalog::{Catalog, NodeId};
 use parking_lot::Mutex;
+use runtime::address::Address;
 
 use crate::pki::identity::{IdentityError, read, replace};
 
@@ -131,7 +132,7 @@ impl AdvertisedAddresses {
 /// connection from loopback may come from a local proxy, so neither has an observed address.
 fn observed_address(advertised: &str, from: &str) -> Option<SocketAddr> {
     let ip = from.parse::<SocketAddr>().ok()?.ip().to_canonical();
-    let port = advertised.rsplit_once(':')?.1.parse().ok()?;
+    let port = Address::parse_node(advertised)?.port;
     let is_name = advertised.parse::<SocketAddr>().is_err();
     (is_name && !ip.is_loopback()).then_some(SocketAddr::new(ip, port))
 }

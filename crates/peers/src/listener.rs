@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::address::host_of;
 use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -137,7 +138,7 @@ impl Listener {
     /// Logs a rejection once per caller and reason, regardless of the caller's port.
     fn log_rejection(&self, caller: Option<String>, from: &str, rejection: &HandshakeError) {
         metrics::refused(Direction::In, rejection.name());
-        let who = caller.unwrap_or_else(|| from.rsplit_once(':').map_or(from, |(host, _)| host).to_owned());
+        let who = caller.unwrap_or_else(|| host_of(from).to_owned());
         if self.shared.should_log_rejection(&who, rejection.message()) {
             tracing::warn!("rejected a connection from {who} ({from}): {rejection}");
         }

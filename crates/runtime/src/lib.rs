@@ -6,11 +6,13 @@
 //! - [`backoff`] computes retry delays.
 //! - [`batch`] joins concurrent requests.
 //! - [`declared_metric`] declares metrics.
+//! - [`address`] reads `HOST:PORT`.
 //! - [`file`](mod@file) replaces a file atomically.
 
 // The simulation runs this crate, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
 
+pub mod address;
 pub mod backoff;
 pub mod batch;
 pub mod clock;

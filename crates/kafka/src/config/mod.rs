@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::address::Address;
+
 pub mod access;
 pub(crate) mod aws;
 pub(crate) mod google;
@@ -99,14 +101,14 @@ impl ClientConfig {
                 return Err(ConfigError::new(key, NO_REFERENCE));
             }
         }
-        let bootstrap = get("bootstrap.servers")
-            .ok_or_else(|| {
-                ConfigError::new("bootstrap.servers", "required: host:port, or several separated by commas")
-            })?
-            .split(',')
-            .zip(1..)
-            .map(|(entry, position)| parse_host_port(entry.trim(), position))
-            .collect::<Result<Vec<_>, _>>()?;
+        let list = get("bootstrap.servers").ok_or_else(|| {
+            ConfigError::new("bootstrap.servers", "required: host:port, or several separated by commas")
+        })?;
+        let bootstrap: Vec<Arc<str>> = list.split(',').map(|entry| entry.trim().into()).collect();
+        // A stored list may have an entry that `check_bootstrap` refuses. Only the connections to that entry fail.
+        if bootstrap.iter().all(|entry| Address::parse(entry).is_none()) {
+            check_bootstrap(list)?;
+        }
         let request_timeout_ms = match get("request.timeout.ms") {
             None => REQUEST_TIMEOUT_DEFAULT_MS,
             Some(text) => text
@@ -155,19 +157,17 @@ fn is_reference(text: &str) -> bool {
     text.starts_with("file:") || text.starts_with("env:")
 }
 
-/// Validates one address. The error gives the position, because a misplaced secret may end up in the list.
-fn parse_host_port(entry: &str, position: usize) -> Result<Arc<str>, ConfigError> {
-    let invalid = || ConfigError::new("bootstrap.servers", format!("address {position} is not host:port"));
-    let (host, port) = entry.rsplit_once(':').ok_or_else(invalid)?;
-    let bare_ipv6 = host.contains(':') && !host.starts_with('[');
-    if host.is_empty()
-        || bare_ipv6
-        || port.parse::<u16>().is_ok_and(|p| p == 0)
-        || port.parse::<u16>().is_err()
-    {
-        return Err(invalid());
-    }
-    Ok(entry.into())
+/// Validates a new value of `bootstrap.servers`.
+///
+/// # Errors
+/// The error gives the position of the address, because a misplaced secret may end up in the list.
+pub fn check_bootstrap(list: &str) -> Result<(), ConfigError> {
+    let message = match list.split(',').position(|entry| Address::parse(entry.trim()).is_none()) {
+        _ if is_reference(list) => NO_REFERENCE.to_owned(),
+        Some(index) => format!("address {} is not host:port", index + 1),
+        None => return Ok(()),
+    };
+    Err(ConfigError::new("bootstrap.servers", message))
 }
 
 #[cfg(test)]
@@ -185,6 +185,14 @@ mod tests {
             read(&[("bootstrap.servers", "a:9092, [::1]:9093"), ("request.timeout.ms", "5000")]).expect("ok");
         assert_eq!(config.bootstrap, ["a:9092".into(), "[::1]:9093".into()]);
         assert_eq!(config.request_timeout, Duration::from_secs(5));
+    }
+
+    #[test]
+    fn a_list_that_0_5_0_has_stored_is_read_although_a_new_one_is_refused() {
+        for list in ["a:9092,<broker>:9092", "a:9092,user@b:9092", "a:9092,b/c:9092"] {
+            assert_eq!(&*read(&[("bootstrap.servers", list)]).expect(list).bootstrap[0], "a:9092");
+            assert_eq!(check_bootstrap(list).expect_err(list).message, "address 2 is not host:port");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use runtime::address::host_of;
 use tokio::time::Instant;
 
 /// The number of failures after which a source is blocked. It allows for typing mistakes but stops guessing.
@@ -78,7 +79,7 @@ fn source_of(from: &str) -> String {
             let [a, b, c, d, ..] = address.segments();
             format!("{a:x}:{b:x}:{c:x}:{d:x}")
         }
-        Err(_) => from.rsplit_once(':').map_or(from, |(host, _)| host).to_owned(),
+        Err(_) => host_of(from).to_owned(),
     }
 }
 

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use ipnet::IpNet;
+use runtime::address::Address;
 
 use super::Network;
 
@@ -102,7 +103,7 @@ impl AllowList {
 
 impl Entry {
     fn parse(text: &str) -> Option<Self> {
-        let (host, ports) = split_host(text)?;
+        let (host, ports) = split_entry(text)?;
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         let ports = parse_port(first)?..=parse_port(last)?;
         let hosts = match (host.parse::<IpAddr>(), host.parse::<IpNet>()) {
@@ -120,11 +121,12 @@ impl Entry {
 
 /// Splits `host:port`, and removes the brackets of an IPv6 address. Returns `None` for any other text.
 pub fn split_address(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = split_host(address)?;
-    (is_name(host) || host.parse::<IpAddr>().is_ok()).then_some((host, parse_port(port)?))
+    let address = Address::parse(address)?;
+    (is_name(address.host()) || address.ip().is_some()).then_some((address.host(), address.port))
 }
 
-fn split_host(text: &str) -> Option<(&str, &str)> {
+/// Splits an entry of the list. That is no address, because it may have a network and a range of ports.
+fn split_entry(text: &str) -> Option<(&str, &str)> {
     let (host, rest) = text.rsplit_once(':')?;
     match host.strip_prefix('[') {
         Some(inner) => Some((inner.strip_suffix(']')?, rest)),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use peers::dial::{Accepted, Listen};
 use peers::tls::anonymous::{Acceptor, ChannelBinding};
+use runtime::address::Address;
 use runtime::stream::BoxedStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -149,7 +150,7 @@ impl Listener {
                     Err("too many processes use this token; stop some of them")
                 }
                 (Purpose::Control { process, dialled }, None) => {
-                    let ip = from.rsplit_once(':').map_or(from, |(ip, _)| ip).to_owned();
+                    let ip = Address::parse(from).map_or(from, |from| from.written_host).to_owned();
                     let (session, queue) = Session::new(
                         hello.relay.clone(),
                         process,

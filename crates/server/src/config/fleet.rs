@@ -4,11 +4,12 @@
 //! existing member ignores `--join` and its token.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use peers::Token;
 use peers::token::TokenError;
+use runtime::address::Address;
 use settings::file::{read_bytes, read_text};
 
 use super::{ConfigError, Settings};
@@ -49,7 +50,11 @@ impl Settings {
     /// bound to. A wildcard without any advertised host gives `None`.
     pub fn relay_address(&self, listens: SocketAddr) -> Option<String> {
         self.relay_advertise.clone().or_else(|| match listens.ip().is_unspecified() {
-            true => Some(format!("{}:{}", self.advertise.as_deref()?.rsplit_once(':')?.0, listens.port())),
+            true => Some(format!(
+                "{}:{}",
+                Address::parse_node(self.advertise.as_deref()?)?.written_host,
+                listens.port()
+            )),
             false => Some(listens.to_string()),
         })
     }
@@ -111,17 +116,12 @@ fn token_error(flag: &'static str, error: &TokenError) -> ConfigError {
 }
 
 fn is_on_this_machine(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    ip.map_or(host == "localhost", |ip| ip.is_loopback())
+    Address::parse_node(address)
+        .is_some_and(|address| address.ip().map_or(address.host() == "localhost", |ip| ip.is_loopback()))
 }
 
 pub(super) fn is_host_port(address: &str) -> bool {
-    let parts = address.rsplit_once(':');
-    parts.is_some_and(|(host, port)| {
-        let plain = |c: char| !c.is_whitespace() && !c.is_control() && c != '/';
-        !host.is_empty() && host.chars().all(plain) && port.parse::<u16>().is_ok_and(|port| port > 0)
-    })
+    Address::parse_node(address).is_some()
 }
 
 #[cfg(test)]

@@ -177,6 +177,14 @@ fn names_in(lines: &str) -> Vec<String> {
 }
 
 #[test]
+fn every_new_bootstrap_address_must_be_valid() {
+    for list in ["a:1,b", "a:1,user@b:1"] {
+        let refusal = cluster(&[("bootstrap.servers", list)]).expect_err(list);
+        assert_eq!(refusal, "bootstrap.servers: address 2 is not host:port");
+    }
+}
+
+#[test]
 fn librdkafka_names_are_stored_under_java_names() {
     let (stored, warned) = cluster(&[
         (" metadata.broker.list", "SSL://a:1, ssl://[::1]:2 c:3,"),

@@ -50,6 +50,9 @@ pub fn normalize(
         _ => (value, Vec::new()),
     };
     warnings.extend(check_value(key, &value)?);
+    if key.name == BOOTSTRAP_SERVERS.name && !value.is_empty() {
+        kafka::config::check_bootstrap(&value).map_err(|error| error.message)?;
+    }
     Ok((Some(value), warnings))
 }
 

@@ -29,6 +29,7 @@ use crate::config::access::SecretAccess;
 use crate::config::aws::{AwsCredentials, AwsSettings, AwsSource, REGION, SOURCE, is_region};
 use crate::config::secret::{Secret, SecretValue};
 use fetch::{IssuedKey, Sts};
+use runtime::address::host_of;
 use sigv4::{AccessKey, Signer};
 use sources::{Chain, Origin, Role};
 
@@ -115,7 +116,7 @@ impl AwsLogin {
     pub async fn payload(&self, dial: &Arc<dyn Dial>, address: &str) -> Result<Vec<u8>, HttpError> {
         let region = self.region(address)?;
         let issued = self.key(dial, region).await?;
-        Ok(payload(&issued.key, host(address), region, dial.now()))
+        Ok(payload(&issued.key, host_of(address), region, dial.now()))
     }
 
     /// Returns the OAUTHBEARER token for the broker at `address`.
@@ -157,7 +158,7 @@ impl AwsLogin {
 
     fn region<'a>(&'a self, address: &'a str) -> Result<&'a str, HttpError> {
         let node_region = self.node_region.as_deref().filter(|region| is_region(region));
-        let region = self.configured_region.as_deref().or_else(|| region_in_name(host(address)));
+        let region = self.configured_region.as_deref().or_else(|| region_in_name(host_of(address)));
         region.or(node_region).ok_or_else(|| {
             HttpError::permanent(format!(
                 "no AWS region was found in the broker's name or the node's AWS settings; set {REGION}"
@@ -263,10 +264,6 @@ fn read_chain(
     };
     chain.roles.extend(role);
     Ok(chain)
-}
-
-fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 /// Returns the last label of `host` that is a region. The compass point tells a region from a name such as

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gssapi::{Context, Credential, ErrorKind};
+use runtime::address::host_of;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -85,7 +86,7 @@ impl TicketCache {
         login: KerberosLogin,
         address: &str,
     ) -> Result<KerberosProof, String> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let host = host_of(address);
         let (target, name) = (format!("{}@{host}", login.service), format!("{}/{host}", login.service));
         let cause = match timeout(DIAL_WAIT, self.begin((cluster, login), target)).await {
             Ok(Ok(proof)) => return Ok(proof),

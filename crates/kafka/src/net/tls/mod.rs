@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use runtime::address::host_of;
 use runtime::stream::BoxedStream;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
@@ -95,8 +96,7 @@ pub(crate) async fn handshake(
     stream: BoxedStream,
 ) -> Result<BoxedStream, Error> {
     let failed = |reason: String| Error::Tls { address: address.to_owned(), reason };
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+    let host = host_of(address);
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| failed(format!("'{host}' is neither a DNS name nor an IP address")))?;
     let connecting = tokio_rustls::TlsConnector::from(config).connect(name, stream);

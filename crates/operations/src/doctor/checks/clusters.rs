@@ -7,6 +7,7 @@ use api_model::text::quote;
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 use codes::doctor::{Check, Diagnosis};
 use data_path::clusters::capabilities::weaker_guarantees;
+use runtime::address::Address;
 
 use super::{count, named, or_ok, relays};
 use crate::actions::rebuilt_cluster;
@@ -104,8 +105,8 @@ pub fn rebuilt(catalog: &Catalog, cluster: &ClusterFacts) -> Vec<Finding> {
 }
 
 fn test_route(address: &str) -> Option<String> {
-    let (host, port) = address.rsplit_once(':')?;
-    Some(format!("nc -vz -w 5 -- {} {}", quote(host.trim_matches(['[', ']'])), quote(port)))
+    let address = Address::parse(address)?;
+    Some(format!("nc -vz -w 5 -- {} {}", quote(address.host()), address.port))
 }
 
 pub fn link_limit(cluster: &Cluster, links: usize) -> Vec<Finding> {

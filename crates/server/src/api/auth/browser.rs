@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, Method};
 use operations::error::{ApiError, ApiResult};
+use runtime::address::host_of;
 
 /// The values of `Host` that a browser may send without an entry in `--allowed-hosts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +66,7 @@ impl BrowserGuard {
     }
 
     fn is_own(&self, authority: &str) -> bool {
-        let host = without_port(authority);
+        let host = host_of(authority);
         let address = host.parse::<IpAddr>().ok();
         match self.own_hosts {
             _ if host.eq_ignore_ascii_case("localhost") => true,
@@ -76,7 +77,7 @@ impl BrowserGuard {
     }
 
     fn is_allowed(&self, authority: &str) -> bool {
-        let host = without_port(authority);
+        let host = host_of(authority);
         self.allowed.iter().any(|entry| {
             entry.eq_ignore_ascii_case(authority) || entry.trim_matches(['[', ']']).eq_ignore_ascii_case(host)
         })
@@ -88,15 +89,6 @@ impl BrowserGuard {
 fn is_browser(user_agent: &str) -> bool {
     let is_program = user_agent.contains("PowerShell/") || user_agent.contains("(compatible;");
     user_agent.starts_with("Mozilla/") && !is_program
-}
-
-/// Returns the host of `HOST` or `HOST:PORT`, without the brackets of an IPv6 address.
-fn without_port(authority: &str) -> &str {
-    let host = match authority.rsplit_once(':') {
-        Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => host,
-        _ => authority,
-    };
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 fn foreign(header: &str) -> ApiError {
