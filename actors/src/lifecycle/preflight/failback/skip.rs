@@ -49,8 +49,7 @@ impl PlannedPartition {
 
 /// Returns `retention.ms`, unless it is unlimited or only stands for that.
 pub(super) fn retention_ms(configs: &Values) -> Option<i64> {
-    const CENTURY_MS: i64 = 100 * 365 * 24 * 3_600_000;
-    retention::limit("retention.ms", configs).filter(|ms| *ms < CENTURY_MS)
+    retention::limit("retention.ms", configs).filter(|ms| *ms < i64::MAX)
 }
 
 /// Returns why a topic with these configs needs its history, if it does.

@@ -19,7 +19,7 @@ const REPLICAS: i16 = 3;
 const INVALID_REPLICATION_FACTOR: ErrorCode = ErrorCode(38);
 /// The smallest `retention.bytes`. It holds the largest record, and an unfinished write of its successor.
 const RETENTION_BYTES_MIN: i64 = 2 * RECORD_BYTES_MAX as i64;
-/// A service may show an unlimited `retention.ms` as a large number. Ten years count as unlimited.
+/// The smallest `retention.ms`. A service may allow no unlimited retention, and ten years are long enough.
 const RETENTION_MS_MIN: i64 = 10 * 365 * 86_400_000;
 
 type Configs = BTreeMap<String, String>;

@@ -29,8 +29,9 @@ pub const POLICY: &str = "cleanup.policy";
 
 const MAX_TIMESTAMP_BOUND: &str = "9223372036854775807";
 
-/// Durations from 200 years on count as equal, because some brokers lower them without an error.
-const UNLIMITED_FROM_MS: i64 = 200 * 365 * 86_400_000;
+/// Durations from 100 years on count as unlimited. People write them for "forever", and some brokers lower the longest
+/// ones without an error.
+const UNLIMITED_FROM_MS: i64 = 100 * 365 * 86_400_000;
 /// The longest duration that Redpanda stores, about 292 years. Kafka's log cleaner can add it to the current time.
 const PORTABLE_UNLIMITED_MS: &str = "9223372036854";
 
@@ -93,7 +94,7 @@ fn is_disabled(key: &str, value: &str) -> bool {
     ["delete.retention.ms", "segment.ms"].contains(&key) && value.trim() == "-1"
 }
 
-/// Returns true for a duration of centuries, and for a limit that Redpanda has turned off.
+/// Returns true for a duration of a century or more, and for a limit that Redpanda has turned off.
 pub fn is_unlimited(key: &str, value: &str) -> bool {
     is_disabled(key, value)
         || (key.ends_with(".ms") && value.trim().parse::<i64>().is_ok_and(|ms| ms >= UNLIMITED_FROM_MS))
