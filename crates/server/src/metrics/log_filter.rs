@@ -29,21 +29,9 @@ const PARTS: [&str; 18] = [
     "rustls",
 ];
 
-/// The log targets of released versions, each with a place where its code is now.
-const MOVED: [(&str, &str); 12] = [
-    ("actors", "data_path"),
-    ("actors", "offset_rules"),
-    ("actors::cuts::staging", "data_path::staging"),
-    ("actors::fleet::lease", "data_path::lease"),
-    ("actors::sync::group_offsets::maintenance", "actors::sync::group_offsets::rounds::maintenance"),
-    ("actors::sync::group_offsets::removal", "actors::sync::group_offsets::rounds::removal"),
-    ("actors::sync::group_offsets::stop_record", "actors::sync::group_offsets::rounds::stop_record"),
-    ("actors::sync::restored_offsets", "actors::sync::group_offsets::rounds::restored_offsets"),
-    ("lockstep", "operations"),
-    ("lockstep", "server"),
-    ("lockstep::operations", "operations::actions"),
-    ("lockstep::server", "server::node"),
-];
+/// The names that also stand for another crate, each with that crate.
+const INCLUDED: [(&str, &str); 4] =
+    [("actors", "data_path"), ("actors", "offset_rules"), ("lockstep", "operations"), ("lockstep", "server")];
 
 /// A valid filter, and a warning for each mistake in the user's filter.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -65,24 +53,14 @@ impl LogFilter {
         filter
     }
 
-    /// Returns the text for `EnvFilter`. A directive with a released target also selects the code that has moved from
-    /// there, unless the user has named its present place.
+    /// Returns the text for `EnvFilter`. A directive also selects the crates that its name includes.
     pub fn to_env_filter(&self) -> String {
-        // The last directive for a target wins, so the more precise one must come later.
-        let mut widest_first = Vec::from_iter(&self.directives);
-        widest_first.sort_by_key(|directive| target_of(directive).len());
-        let is_named = |target: &str| self.directives.iter().any(|given| is_within(target, target_of(given)));
         let mut all = Vec::new();
-        for directive in widest_first {
-            let target = target_of(directive);
-            for (released, present) in MOVED {
-                if is_within(released, target) && !is_named(present) {
-                    all.push(directive.replacen(target, present, 1));
-                } else if target != released && is_within(target, released) {
-                    all.push(directive.replacen(released, present, 1));
-                }
-            }
+        for directive in &self.directives {
+            let included = INCLUDED.iter().filter(|(name, _)| *name == target_of(directive));
+            all.extend(included.map(|(name, part)| directive.replacen(name, part, 1)));
         }
+        // The last directive for a target wins, so the user's own come last.
         all.extend_from_slice(&self.directives);
         all.join(",")
     }
@@ -142,11 +120,6 @@ fn target_of(directive: &str) -> &str {
     directive.split(['[', '=']).next().unwrap_or(directive)
 }
 
-/// Returns true if `target` is `module` or lies below it.
-fn is_within(target: &str, module: &str) -> bool {
-    target.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
-}
-
 fn is_part(target: &str) -> bool {
     let name = target.split("::").next().unwrap_or(target);
     PARTS.contains(&name)
@@ -166,7 +139,7 @@ mod tests {
             ("warning", "warn", 0),
             (" WARNING , actors = Warning", "warn,actors=warn", 0),
             ("off", "off", 0),
-            ("actors::pipeline=debug", "actors::pipeline=debug", 0),
+            ("actors::sync=debug", "actors::sync=debug", 0),
             ("consensus", "consensus", 0),
             ("[task{link=a}]=debug", "[task{link=a}]=debug", 0),
             (" ", "info", 0),
@@ -183,27 +156,18 @@ mod tests {
     }
 
     #[test]
-    fn a_released_filter_selects_the_code_that_has_moved() {
+    fn a_name_selects_the_crates_that_it_includes_unless_they_are_named() {
         for (text, target, is_selected) in [
             ("lockstep=debug", "server::peering::search", true),
             ("lockstep=debug", "lockstep::audit", true),
             ("lockstep", "operations::secrets::keeper", true),
             ("lockstep=debug", "data_path::partition", false),
-            ("lockstep::server=debug", "server::node", true),
-            ("lockstep::server=debug", "server::https", false),
-            ("lockstep::operations=debug", "operations::actions::links", true),
-            ("lockstep::https=debug,lockstep=warn", "server::https::tls", true),
-            ("lockstep=debug,server=warn", "server::node", false),
+            ("lockstep::audit=debug", "server::node", false),
+            ("server=warn,lockstep=debug", "server::node", false),
+            ("info,actors=debug", "actors::sync", true),
             ("info,actors=debug", "data_path::pipeline::fetcher", true),
+            ("info,actors=debug", "offset_rules::plan", true),
             ("debug,actors=warn", "data_path::pipeline", false),
-            ("actors::pipeline=debug", "data_path::pipeline::fetcher", true),
-            ("actors::pipeline=debug", "data_path::partition", false),
-            ("actors::cuts=debug,actors=warn", "data_path::staging", true),
-            (
-                "actors::sync::restored_offsets=debug",
-                "actors::sync::group_offsets::rounds::restored_offsets",
-                true,
-            ),
             ("data_path=debug,actors=warn", "data_path::lease", true),
         ] {
             let filter = LogFilter::parse(text);
