@@ -14,7 +14,7 @@ use catalog::model::MirrorPartition;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::protection::{Facts, is_stop_final, unfinished};
+use crate::protection::{Facts, Report, is_stop_final, unfinished};
 pub use partition::{crowded_out_at, fill_seconds, of_view};
 
 /// Adds a reason to a health value.
@@ -54,8 +54,8 @@ pub struct LinkHealth {
 
 /// Returns the health of a link, which is at least as urgent as the health of each of its mirror topics.
 pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> LinkHealth {
-    let mirrors =
-        link.mirrors.values().map(|m| (format!("'{}'", m.name), of_mirror(catalog, link, m, snapshot).topic));
+    let report = Facts { catalog, link, snapshot }.report();
+    let mirrors = link.mirrors.values().map(|m| (format!("'{}'", m.name), of_mirror(&report, m).topic));
     let mirrors: Vec<(String, Assessment)> = mirrors.collect();
     let mut counts = BTreeMap::new();
     for (_, mirror) in &mirrors {
@@ -71,10 +71,7 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
         _ if link.is_paused() => OFF,
         // The opposite link uses the same clusters, and reports their outages.
         Some((_, view)) if catalog.routes().successor(link).is_some() => {
-            match (Facts { catalog, link, snapshot })
-                .link_error()
-                .or_else(|| snapshot.failed_paths_message(catalog))
-            {
+            match report.link_error().or_else(|| snapshot.failed_paths_message(catalog)) {
                 Some(error) => Health::Degraded.because(error),
                 None if view.state == LinkState::Active => OK,
                 None => OFF,
@@ -82,7 +79,7 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
         }
         Some((node, view)) => outage(catalog, node, view)
             .or_else(|| degraded(catalog, link, snapshot))
-            .or_else(|| Some(Health::Degraded.because(Facts { catalog, link, snapshot }.link_error()?)))
+            .or_else(|| Some(Health::Degraded.because(report.link_error()?)))
             .unwrap_or(if has_stopped { OFF } else { OK }),
         None => Health::Waiting.because("no node has checked the link's clusters yet"),
     };
@@ -91,12 +88,8 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
 }
 
 /// Returns the health of a mirror topic, which is at least as urgent as the health of each of its partitions.
-pub fn of_mirror(
-    catalog: &Catalog,
-    link: &Link,
-    mirror: &MirrorTopic,
-    snapshot: &FleetSnapshot,
-) -> MirrorHealth {
+pub fn of_mirror(report: &Report<'_>, mirror: &MirrorTopic) -> MirrorHealth {
+    let Facts { catalog, link, snapshot } = report.facts;
     let reports = Reports::of(snapshot, link, mirror);
     let each = (0..).zip(&mirror.partitions);
     let each = each
@@ -117,7 +110,7 @@ pub fn of_mirror(
     }
     if topic.health != Health::Off
         && !is_stop_final(mirror)
-        && let Some(risk) = (Facts { catalog, link, snapshot }).mirror_error(mirror)
+        && let Some(risk) = report.mirror_error(mirror)
     {
         topic = more_urgent(topic, Health::Degraded.because(risk));
     }

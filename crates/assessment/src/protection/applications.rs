@@ -1,19 +1,22 @@
 //! Finds the risks of applications that write their results or their state to Kafka.
 
+use std::collections::BTreeSet;
+
 use api_model::ProblemKind::{
-    ClusterUnusable, OffsetsNotOrdered, OffsetsOld, PurgesNotFollowed, SourceUnavailable, StatefulApplication,
+    ClusterUnusable, OffsetsNotOrdered, OffsetsOld, PossibleApplicationState, PurgesNotFollowed,
+    SourceUnavailable, StatefulApplication,
 };
 use api_model::Subject;
 use api_model::states::LinkState;
 use catalog::ordering::Membership;
-use catalog::risks::Names;
-use catalog::{Capability, MirrorStatus, MirrorTopic};
+use catalog::stop::StopKind;
+use catalog::{Capability, Link, MirrorStatus, MirrorTopic};
 use data_path::config::log_starts;
 use data_path::status::registry::LOG_STARTS_TASK;
 
 use super::finding::Finding;
 use super::transactions::WARNING_FROM_MS;
-use super::{BEHIND_FROM_MS, Facts, loss};
+use super::{BEHIND_FROM_MS, Facts, checks, loss};
 
 /// An outage explains the age of offsets that were younger than this when a node noticed it, which can take a minute.
 pub(super) const FRESH_AT_OUTAGE_MS: i64 = 2 * BEHIND_FROM_MS;
@@ -33,7 +36,7 @@ fn is_in_first_copy(mirror: &MirrorTopic) -> bool {
         && loss::expired(mirror) == 0
 }
 
-pub(super) fn not_ordered(mirror: &MirrorTopic) -> Option<Finding> {
+fn not_ordered(mirror: &MirrorTopic) -> Option<Finding> {
     if is_in_first_copy(mirror) {
         let detail = "the first copy has not finished, so a failover now could make a group skip work";
         let mut finding = Finding::new(OffsetsNotOrdered, detail);
@@ -58,6 +61,21 @@ pub(super) fn not_ordered(mirror: &MirrorTopic) -> Option<Finding> {
     Some(Finding::new(OffsetsNotOrdered, format!("a group can skip work after a failover, because {cause}")))
 }
 
+/// The groups of the stopping mirrors can have their results in any other mirror.
+pub(super) fn unordered_beside(facts: Facts<'_>, stopping: &[&MirrorTopic], _: StopKind) -> Vec<Finding> {
+    let selected = BTreeSet::from_iter(stopping.iter().map(|mirror| &mirror.name));
+    let others = facts.link.mirrors.values().filter(|mirror| !selected.contains(&mirror.name));
+    others.flat_map(|mirror| checks::of_topic(&mirror.name, Vec::from_iter(not_ordered(mirror)))).collect()
+}
+
+/// An application's topics can have any name.
+pub(super) fn possible_state(link: &Link, kind: StopKind) -> Option<Finding> {
+    (kind == StopKind::FailOver && link.mirrors.len() > 1).then(|| Finding {
+        kind: PossibleApplicationState,
+        ..stateful("an application that keeps its state in Kafka", link.orders_offsets())
+    })
+}
+
 /// A finished wave is only a notice, so its effect on the link's ordered offsets needs a risk of its own.
 pub(super) fn unordered_wave(mirror: &MirrorTopic) -> Option<Finding> {
     let detail = "a group can skip work after a failover, because the source topic may have records that its wave has not \
@@ -79,7 +97,7 @@ fn known_state(mirror: &MirrorTopic) -> Option<Finding> {
         .then(|| stateful("a Kafka Connect source that keeps its state here", false))
 }
 
-pub(super) fn stateful(application: &str, is_ordered: bool) -> Finding {
+fn stateful(application: &str, is_ordered: bool) -> Finding {
     let (verb, cause) = match is_ordered {
         true => (
             "repeat",
@@ -106,18 +124,14 @@ pub(super) fn growing(Facts { catalog, link, snapshot }: Facts<'_>) -> Option<Fi
     let lack = capabilities.explain("the destination", Capability::DeleteRecords);
     let purged =
         link.mirrors.values().filter(|mirror| mirror.is_repartition_topic() && mirror.stop.is_none());
-    let topics: Names = purged
+    let topics = purged
         .filter(|mirror| lack.is_some() || !log_starts::follows(link, mirror) || has_error(mirror))
-        .map(|mirror| &mirror.name)
-        .collect();
-    if topics.count == 0 {
-        return None;
-    }
+        .map(|mirror| &mirror.name);
     let cause = lack.as_ref().or(errors.first().map(|error| &error.detail));
     let mut detail =
         "the mirror grows without limit, because it does not follow the purges of Kafka Streams".to_owned();
     detail.extend(cause.map(|cause| format!(": {cause}")));
-    Some(Finding { topics, ..Finding::new(PurgesNotFollowed, detail) })
+    Finding::new(PurgesNotFollowed, detail).about(topics)
 }
 
 /// Returns the age of the link's ordered offsets if it is known, and the risk of old ones.

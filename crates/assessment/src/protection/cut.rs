@@ -12,7 +12,7 @@ use catalog::risks::RiskKind::*;
 use catalog::stop::StoppedPartition;
 use catalog::{Link, MirrorTopic};
 
-use super::finding::Finding;
+use super::finding::{Concern, Finding};
 use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final, link, mirror};
 use crate::wording::rfc3339;
 
@@ -175,11 +175,19 @@ fn difference(mirror: &MirrorTopic, is_running: bool) -> Option<String> {
     Some(format!("mirror topic '{}' {state}", mirror.name))
 }
 
-/// Returns the risk of a cut that does not advance, if the mirror waits for that cut.
-pub(super) fn old(Facts { link, snapshot, .. }: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
-    if mirror.cut.sealed.is_none() || is_stop_final(mirror) {
-        return None;
-    }
+/// Returns true if the mirror gets no records beyond the link's cut.
+pub(super) fn holds(mirror: &MirrorTopic) -> bool {
+    mirror.cut.sealed.is_some() && !is_stop_final(mirror)
+}
+
+/// Returns the risk of a cut that does not advance, if a mirror waits for that cut.
+pub(super) fn old(facts: Facts<'_>) -> Option<Finding> {
+    let is_awaited = facts.link.mirrors.values().any(|mirror| holds(mirror));
+    Some(Finding { concern: Concern::Cut, ..delay(facts).filter(|_| is_awaited)? })
+}
+
+/// Rates the age of the link's cut, which means something only for a mirror that the cut [`holds`].
+pub(super) fn delay(Facts { link, snapshot, .. }: Facts<'_>) -> Option<Finding> {
     if let Some(wait) = link.cuts.transaction_wait()
         && !link.is_paused()
     {

@@ -6,6 +6,8 @@ use api_model::ProblemKind::{SourceTopicDeleted, SourceTopicMissing, SourceTopic
 use catalog::{Link, MirrorTopic};
 use data_path::config::auto_create::superseded_copies;
 
+use super::Facts;
+use super::checks::Outcome;
 use super::finding::Finding;
 
 const DELETED: &str =
@@ -23,10 +25,20 @@ pub(super) fn of_link(link: &Link) -> Vec<Finding> {
             Finding { kind: SourceTopicMissing, ..notice(copy) }
         });
     }
-    found
+    found.into_iter().map(Finding::about_no_mirror).collect()
 }
 
-pub(super) fn notice(copy: &MirrorTopic) -> Finding {
+/// Names the copies that the stop of a link has left as they were.
+pub(super) fn of_result(facts: Facts<'_>, Outcome { stopped, operation }: Outcome<'_>) -> Vec<Finding> {
+    if operation.is_none() {
+        return Vec::new();
+    }
+    let kept = facts.link.kept_copies.values().map(|copy| &**copy);
+    let deleted = stopped.iter().copied().filter(|mirror| mirror.is_routinely_deleted());
+    kept.chain(deleted).map(|copy| notice(copy).about_no_mirror()).collect()
+}
+
+fn notice(copy: &MirrorTopic) -> Finding {
     Finding { topics: [&copy.name].into_iter().collect(), ..Finding::new(SourceTopicDeleted, DELETED) }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{ProblemKind, Risk, RiskSeverity};
 use catalog::risks::{NAMES_MAX, Names, RecordedRisk, RiskKind};
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Link, MirrorTopic};
 use codes::problems::{self, Circumstances, Effect, Row};
 use data_path::status::registry::{ACLS_TASK, OFFSETS_TASK};
 
@@ -16,9 +16,25 @@ use crate::wording::rfc3339;
 /// The number of different messages for one kind and severity. The remaining topics share one more risk.
 const MESSAGES_MAX: usize = 5;
 
+/// The running mirrors whose protection a finding lowers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Concern {
+    /// All of them. This is the default, so that a check must say so if it spares a mirror.
+    Link,
+    /// The mirror that was checked.
+    Mirror,
+    /// The mirrors of these topics, each with its own detail. Unlike the finding's `topics`, the list has no limit.
+    Topics(Arc<BTreeMap<Arc<str>, String>>),
+    /// The mirrors that wait for the link's cut.
+    Cut,
+    /// None, because the finding is about topics that have stopped or have no mirror.
+    NoMirror,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub kind: ProblemKind,
+    pub concern: Concern,
     pub circumstances: Circumstances,
     /// The kind of the problem from which this one follows.
     pub cause: Option<ProblemKind>,
@@ -42,6 +58,7 @@ impl Finding {
     pub fn new(kind: ProblemKind, detail: impl Into<String>) -> Self {
         Self {
             kind,
+            concern: Concern::Link,
             circumstances: Circumstances::default(),
             cause: None,
             is_independent: false,
@@ -71,9 +88,41 @@ impl Finding {
         self
     }
 
-    pub(super) fn inherited(mut self) -> Self {
-        self.circumstances.is_inherited = true;
-        self
+    pub(super) fn about_no_mirror(self) -> Self {
+        Self { concern: Concern::NoMirror, ..self }
+    }
+
+    /// Names the mirrors that have the problem. Returns `None` if there is none.
+    pub(super) fn about<'a>(self, topics: impl Iterator<Item = &'a Arc<str>>) -> Option<Self> {
+        let details = BTreeMap::from_iter(topics.map(|topic| (topic.clone(), self.detail.clone())));
+        let topics: Names = details.keys().collect();
+        (topics.count > 0).then(|| Self { topics, concern: Concern::Topics(Arc::new(details)), ..self })
+    }
+
+    /// Returns true if the problem lowers the protection of this running mirror.
+    pub(super) fn concerns(&self, mirror: &MirrorTopic) -> bool {
+        match &self.concern {
+            Concern::Link => true,
+            Concern::Mirror => self.topics.first.contains(&mirror.name),
+            Concern::Topics(details) => details.contains_key(&mirror.name),
+            Concern::Cut => super::cut::holds(mirror),
+            Concern::NoMirror => false,
+        }
+    }
+
+    pub(super) fn concerns_any(&self, mirrors: &[&MirrorTopic]) -> bool {
+        self.concern != Concern::NoMirror && mirrors.iter().any(|mirror| self.concerns(mirror))
+    }
+
+    /// Narrows a finding about several topics to one of them.
+    pub(super) fn as_seen_by(&self, mirror: &MirrorTopic) -> Self {
+        let Concern::Topics(details) = &self.concern else { return self.clone() };
+        Self {
+            concern: Concern::Mirror,
+            topics: [&mirror.name].into_iter().collect(),
+            detail: details.get(&mirror.name).unwrap_or(&self.detail).clone(),
+            ..self.clone()
+        }
     }
 
     pub(super) fn elsewhere(mut self) -> Self {

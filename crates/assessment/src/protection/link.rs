@@ -6,7 +6,7 @@ use access_rules::stop::topic::withheld_grants;
 use api_model::ProblemKind::*;
 use api_model::states::LinkState;
 use catalog::link_operation::LinkOperation;
-use catalog::risks::{Names, RiskKind};
+use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
@@ -16,77 +16,81 @@ use settings::link_keys::{
     ACL_SYNC_ENABLE, AUTO_CREATE_CHAINED, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE,
 };
 
+use super::Facts;
+use super::checks::Outcome;
 use super::finding::Finding;
-use super::{Facts, tasks};
 
 pub(super) const NOT_SEEN: &str = "no node has checked the link's clusters yet";
 
 type Configs = BTreeMap<String, String>;
 
-/// Returns the risks of the link's selection of topics and of its tasks.
-pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
-    let link = facts.link;
-    let recorded = link.risks.iter().filter(|(kind, _)| {
-        !matches!(
-            kind,
-            RiskKind::TopicNotMirrored
-                | RiskKind::TopicSkipped
-                | RiskKind::TopicsHidden
-                | RiskKind::GroupsHidden
-                | RiskKind::UpstreamRisk
-                | RiskKind::NotConsistent
-                | RiskKind::GroupWithoutOffset
-                | RiskKind::ShareGroupsNotSynced
-        )
+/// The result of a stop keeps these recorded risks of its link.
+const ABOUT_CLIENTS: [RiskKind; 3] =
+    [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied, RiskKind::OutdatedAcls];
+
+/// Returns the recorded risks that no other check reads.
+pub(super) fn recorded(facts: Facts<'_>) -> Vec<Finding> {
+    recorded_where(facts, |kind| {
+        !ABOUT_CLIENTS.contains(&kind)
+            && !matches!(
+                kind,
+                RiskKind::TopicNotMirrored
+                    | RiskKind::TopicSkipped
+                    | RiskKind::TopicsHidden
+                    | RiskKind::GroupsHidden
+                    | RiskKind::UpstreamRisk
+                    | RiskKind::NotConsistent
+                    | RiskKind::GroupWithoutOffset
+                    | RiskKind::ShareGroupsNotSynced
+            )
+    })
+}
+
+pub(super) fn recorded_about_clients(facts: Facts<'_>) -> Vec<Finding> {
+    recorded_where(facts, |kind| ABOUT_CLIENTS.contains(&kind))
+}
+
+fn recorded_where(
+    Facts { catalog, link, .. }: Facts<'_>,
+    is_wanted: impl Fn(RiskKind) -> bool,
+) -> Vec<Finding> {
+    let wanted = link.risks.iter().filter(|(kind, _)| is_wanted(**kind));
+    let findings = wanted.map(|(kind, risk)| {
+        let finding = Finding::recorded(*kind, risk).in_layout(catalog, link);
+        match finding.kind {
+            // A link has this risk if its source's topics could not be listed.
+            NotChecked => Finding { kind: LossNotChecked, ..finding }.about_no_mirror(),
+            // These are about the stopped topics, and about the mirrors of the opposite link.
+            ActiveAtSource | GroupNotSyncedBack => finding.about_no_mirror(),
+            _ => finding,
+        }
     });
-    let mut found: Vec<Finding> =
-        recorded.map(|(kind, risk)| Finding::recorded(*kind, risk).in_layout(facts.catalog, link)).collect();
-    // A link has this risk if its source's topics could not be listed.
-    for finding in found.iter_mut().filter(|finding| finding.kind == NotChecked) {
-        finding.kind = LossNotChecked;
-    }
-    found.extend(unmirrored(facts));
-    found.extend(withheld_by_parallel_link(facts));
-    found.extend(super::deleted_topics::of_link(link));
-    for (topic, stop) in facts.catalog.unfinished_stops(&link.id) {
-        // These topics have stopped, so they change nothing about a stop of the others.
-        found.extend(super::unfinished::findings(topic, &stop.steps).map(Finding::elsewhere));
-    }
-    // Nothing updates these risks after the last stop, so only the stop's result shows them then.
-    if link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped) {
-        found.extend(hidden_groups(link));
-        found.extend(unsynced_offsets(link));
-        found.extend(tasks::share_groups(facts));
-        found.extend(tasks::skipping_groups(facts));
-    }
-    found.extend(link.held_mirrors().find_map(|mirror| super::cut::old(facts, mirror)));
-    found.extend(super::applications::growing(facts));
-    found.extend(super::schemas::of_link(facts));
-    found.extend(tasks::of_link(facts));
-    if !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
-        let detail = "consumer offsets are not synced, so consumers would start at their auto.offset.reset";
-        found.push(Finding::new(SyncOff, detail));
-    }
-    found
+    findings.collect()
+}
+
+pub(super) fn sync_off(link: &Link) -> Option<Finding> {
+    let detail = "consumer offsets are not synced, so consumers would start at their auto.offset.reset";
+    (!OFFSET_SYNC_ENABLE.is_enabled(&link.configs)).then(|| Finding::new(SyncOff, detail))
 }
 
 /// Only a topic's own link grants write access at a stop, so another link's ACL sync does not cover it.
-fn withheld_by_parallel_link(Facts { catalog, link, .. }: Facts<'_>) -> Option<Finding> {
+pub(super) fn withheld_by_parallel_link(Facts { catalog, link, .. }: Facts<'_>) -> Option<Finding> {
     if ACL_SYNC_ENABLE.is_enabled(&link.configs) {
         return None;
     }
     catalog.routes().parallel(link).find_map(|other| {
         let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced()).map(|mirror| &mirror.name);
-        let topics: Names = running.filter(|topic| !withheld_grants(catalog, &other.id, topic).is_empty()).collect();
+        let topics = running.filter(|topic| !withheld_grants(catalog, &other.id, topic).is_empty());
         let detail = format!(
             "link '{}' withholds write grants, which a stop of this link will not create while {ACL_SYNC_ENABLE} is off",
             other.name
         );
-        (topics.count > 0).then(|| Finding { topics, ..Finding::new(AccessNotCopied, detail) })
+        Finding::new(AccessNotCopied, detail).about(topics)
     })
 }
 
 /// Returns the offsets of the selected groups that no link syncs. A stop can be complete without those that an operator left out.
+/// Those groups can read any mirror, so the finding concerns the whole link.
 pub(super) fn unsynced_offsets(link: &Link) -> Option<Finding> {
     let risk = link.risks.get(&RiskKind::GroupWithoutOffset)?;
     let finding = Finding::recorded(RiskKind::GroupWithoutOffset, risk);
@@ -149,10 +153,10 @@ pub(super) fn ended_auto_create(Facts { catalog, link, .. }: Facts<'_>) -> Optio
 }
 
 /// Returns the topics that the link's filters select and that have no mirror.
-fn unmirrored(facts: Facts<'_>) -> Vec<Finding> {
+pub(super) fn unmirrored(facts: Facts<'_>) -> Vec<Finding> {
     let Facts { catalog, link, .. } = facts;
     if !link.auto_creates_mirrors() {
-        return Vec::from_iter(ended_auto_create(facts));
+        return Vec::from_iter(ended_auto_create(facts).map(Finding::about_no_mirror));
     }
     let filters = topic_filters(&link.configs);
     let mirrored: BTreeSet<&str> = link.mirrors_with_source().map(|mirror| &*mirror.source_topic).collect();
@@ -166,7 +170,7 @@ fn unmirrored(facts: Facts<'_>) -> Vec<Finding> {
         let detail = "the paused link does not look for new topics";
         found.push(Finding::new(AutoCreatePaused, detail));
     }
-    found
+    found.into_iter().map(Finding::about_no_mirror).collect()
 }
 
 /// Returns a recorded risk without the topics that have been mirrored or excluded since.
@@ -174,6 +178,13 @@ fn still_unmirrored(link: &Link, kind: RiskKind, lacks_mirror: impl Fn(&str) -> 
     let mut finding = Finding::recorded(kind, link.risks.get(&kind)?);
     finding.topics.retain(lacks_mirror);
     Some(finding)
+}
+
+pub(super) fn skipped_in(facts: Facts<'_>, outcome: Outcome<'_>) -> Vec<Finding> {
+    let Some(operation) = outcome.operation else { return Vec::new() };
+    let found = skipped_by(facts, operation).into_iter().map(Finding::about_no_mirror);
+    // After a wave the link goes on, so a topic without a mirror is no loss of this stop.
+    found.map(|finding| if operation.is_wave { finding.elsewhere() } else { finding }).collect()
 }
 
 /// Returns the selected topics that an operation has left without a copy, because auto-create or an operator skipped them.
@@ -233,7 +244,7 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
 }
 
 /// Returns the risk that a stopped mirror is to its link.
-pub(super) fn stopped(link: &Link, stop: &Stop) -> Finding {
+pub(super) fn stopped(Facts { catalog, link, .. }: Facts<'_>, stop: &Stop) -> Finding {
     let is_wave = stop.is_wave && stop.kind == StopKind::Promote;
     let verb = match stop.kind {
         StopKind::Promote if is_wave => "promoted in a wave",
@@ -244,7 +255,7 @@ pub(super) fn stopped(link: &Link, stop: &Stop) -> Finding {
         "the mirror was {verb}, so this link copies nothing that is written in '{}'",
         link.destination
     );
-    let mut finding = Finding::new(Stopped, detail);
+    let mut finding = Finding::new(Stopped, detail).in_layout(catalog, link);
     finding.circumstances.is_chosen = is_wave;
     finding
 }

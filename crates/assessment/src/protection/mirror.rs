@@ -12,9 +12,9 @@ use data_path::status::fillers::CURE;
 use settings::link_keys::GAP_FILL_CLEANER_SEGMENT_MS;
 use settings::start_offset::StartOffsetSpec;
 
-use super::applications;
+use super::checks::{self, Outcome};
 use super::finding::Finding;
-use super::loss;
+use super::{BEHIND_FROM_MS, Facts, applications, causes, completed_stop, cut, loss, transactions};
 use crate::released_text;
 use crate::snapshot::{FleetSnapshot, LinkEnd};
 use crate::wording::format_partition_list;
@@ -76,6 +76,18 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
     found
 }
 
+pub(super) fn behind(facts: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
+    let Facts { link, snapshot, .. } = facts;
+    let lag_ms = loss::of_running(link, mirror, snapshot, false).ms.filter(|ms| *ms >= BEHIND_FROM_MS)?;
+    // A mirror that waits for an old cut does not compare itself with the source.
+    let has_old_cut = cut::holds(mirror) && cut::delay(facts).is_some_and(|delay| delay.kind == CutOld);
+    if !link.is_mirroring(mirror) || has_old_cut || transactions::explain_lag(facts, mirror) {
+        return None;
+    }
+    let is_independent = causes::precedes_outage(link, snapshot, lag_ms);
+    Some(Finding { is_independent, ..Finding::new(Behind, "the mirror is more than a minute behind") })
+}
+
 fn crowded_out(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot) -> Option<Finding> {
     let reports = snapshot.mirrors.get(&link.key(&mirror.name)).filter(|_| link.is_mirroring(mirror))?;
     let cluster = match reports.values().filter_map(|report| report.crowded_out_at).max()? {
@@ -117,6 +129,15 @@ pub(super) fn failure(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapsho
         }
         Finding::new(SourceTopicMissing, detail)
     })
+}
+
+/// The result of a link has only a notice for a topic that the source had deleted.
+pub(super) fn of_result(_: Facts<'_>, Outcome { stopped, operation }: Outcome<'_>) -> Vec<Finding> {
+    let mirrors = stopped.iter().filter(|mirror| operation.is_none() || !mirror.is_routinely_deleted());
+    let own = |mirror: &&MirrorTopic| {
+        Some(checks::of_topic(&mirror.name, of_stopped(mirror, completed_stop(mirror)?)))
+    };
+    mirrors.filter_map(own).flatten().collect()
 }
 
 /// Returns the risks that a mirror's stop has left.

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use api_model::ProblemKind::*;
-use api_model::RiskSeverity::Notice;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::text;
 use catalog::schemas::{REPORT_REFRESH_MS, SchemaPhase};
@@ -15,6 +14,7 @@ use catalog::{Catalog, Link, MirrorTopic};
 use codes::problems::kind_of_conflict;
 use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
 
+use super::checks::Outcome;
 use super::finding::Finding;
 use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final};
 use crate::released_text;
@@ -50,24 +50,17 @@ pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
     found
 }
 
-/// Returns the risks of a running mirror. They lower only the link's health.
-pub(super) fn of_running(facts: Facts<'_>) -> impl Iterator<Item = Finding> {
-    let provider = facts.catalog.schema_provider(facts.link);
-    let mut found = Vec::new();
-    if provider.syncs_schemas() {
-        found.extend(conflicts(provider));
-        found.extend(omitted_contexts(provider));
-        found.extend(few_ids(provider));
-    }
-    found.extend(not_current(facts, provider));
-    found.into_iter().filter(|finding| finding.severity() > Notice).map(Finding::inherited)
+pub(super) fn of_result(Facts { catalog, link, .. }: Facts<'_>, outcome: Outcome<'_>) -> Vec<Finding> {
+    let provider = catalog.schema_provider(link);
+    // After a round trip, the link imports again for mirrors that this operation did not stop.
+    let imports_again = outcome.operation.is_some_and(|operation| operation.back.is_some())
+        && provider.id == link.id
+        && !provider.schemas.phase.has_ended();
+    if imports_again { Vec::new() } else { of_stopped(provider, outcome.stopped.iter().copied()) }
 }
 
 /// Returns the conflicts, and the risks that follow from the completed stops among these mirrors.
-pub(super) fn of_stopped<'a>(
-    provider: &Link,
-    mirrors: impl Iterator<Item = &'a MirrorTopic>,
-) -> Vec<Finding> {
+fn of_stopped<'a>(provider: &Link, mirrors: impl Iterator<Item = &'a MirrorTopic>) -> Vec<Finding> {
     let stops: Vec<_> = mirrors.filter_map(completed_stop).collect();
     // Turning the sync off repairs nothing, so a stop keeps the risks of a sync that has run.
     if !provider.has_schema_task() && (stops.is_empty() || !provider.schemas.phase.has_ended()) {
@@ -92,16 +85,15 @@ pub(super) fn of_stopped<'a>(
         && (failed_over_ms.is_some() || sync.source_id_max > 0);
     let reuse =
         "no id was reserved, so the destination's registry can give an id of the source to another schema";
-    let found = [
-        conflicts(provider),
-        omitted_contexts(provider),
-        few_ids(provider),
+    let of_registry = [conflicts(provider), omitted_contexts(provider), few_ids(provider)];
+    let of_stops = [
         unchecked.map(|detail| Finding::new(SchemasNotSynced, detail)),
         lacks_margin.then(|| Finding::new(SchemasNotSynced, reuse)),
         releasing(provider),
         if stops.is_empty() { None } else { held(provider) },
     ];
-    found.into_iter().flatten().collect()
+    let of_stops = of_stops.into_iter().flatten().map(Finding::about_no_mirror);
+    of_registry.into_iter().flatten().chain(of_stops).collect()
 }
 
 /// Returns what a stop of these mirrors would add to the link's risks.

@@ -7,6 +7,7 @@ use api_model::ProblemKind::{
     ClientsMoved, MirrorReturns, OtherStandbyAhead, SourceUnavailable, UpstreamRisk,
 };
 use catalog::routes::{Departure, Hop};
+use catalog::stop::StopKind;
 use catalog::{Link, LinkId, MirrorTopic, NodeId};
 use codes::problems::Standbys;
 
@@ -105,7 +106,14 @@ struct Difference<'a> {
 }
 
 /// Returns a risk for each other standby that has records which a failover of `mirrors` would lose.
-pub(super) fn ahead(Facts { catalog, link, snapshot }: Facts<'_>, mirrors: &[&MirrorTopic]) -> Vec<Finding> {
+pub(super) fn ahead(
+    Facts { catalog, link, snapshot }: Facts<'_>,
+    mirrors: &[&MirrorTopic],
+    kind: StopKind,
+) -> Vec<Finding> {
+    if kind != StopKind::FailOver {
+        return Vec::new();
+    }
     let mut by_link: BTreeMap<&LinkId, (&Link, Difference<'_>)> = BTreeMap::new();
     for mirror in mirrors.iter().filter(|mirror| !is_stop_final(mirror)) {
         let mut rivals =

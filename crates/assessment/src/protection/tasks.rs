@@ -1,6 +1,7 @@
 //! Assesses the problems that the tasks of a link report.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use api_model::ProblemKind::{self, *};
 use api_model::states::LinkState;
@@ -10,7 +11,7 @@ use catalog::{Link, MirrorTopic};
 use data_path::status::registry::{ACLS_TASK, AUTO_CREATE_TASK, OFFSETS_TASK, SCHEMAS_TASK};
 use settings::idle_syncs::IdleSyncs;
 
-use super::finding::Finding;
+use super::finding::{Concern, Finding};
 use super::{Facts, completed_stop, mirror};
 use crate::snapshot::ObservedLink;
 
@@ -29,10 +30,11 @@ fn without_filters(link: &Link) -> BTreeMap<&'static str, String> {
 }
 
 pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
-    let link = facts.link;
-    let mut found = Vec::from_iter(
-        without_filters(link).into_values().map(|warning| Finding::new(SyncWithoutFilters, warning)),
-    );
+    let idle = without_filters(facts.link).into_iter().map(|(task, warning)| {
+        let finding = Finding::new(SyncWithoutFilters, warning);
+        if task == AUTO_CREATE_TASK { finding.about_no_mirror() } else { finding }
+    });
+    let mut found = Vec::from_iter(idle);
     found.extend(task_errors(facts, |_| true));
     found
 }
@@ -53,6 +55,7 @@ pub fn task_errors(facts: Facts<'_>, is_wanted: impl Fn(&Subject) -> bool) -> Ve
     let mut found = of_task(facts, AUTO_CREATE_TASK, selection, &is_wanted);
     for finding in &mut found {
         finding.kind = AutoCreateFailed;
+        finding.concern = Concern::NoMirror;
     }
     found.extend(by_task.into_iter().flat_map(|(task, problems)| of_task(facts, task, problems, &is_wanted)));
     found
@@ -129,37 +132,15 @@ fn with_subjects(task: &str, errors: &[&Problem]) -> Finding {
     for general in errors[1..].iter().filter(|problem| problem.subject == Subject::Link) {
         finding.detail.push_str(&format!("; {}", general.detail));
     }
-    finding
-}
-
-/// Returns the errors of the link's syncs that concern this mirror, or may concern any mirror.
-pub(super) fn of_mirror(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> {
-    let mut syncs: BTreeMap<&str, _> = running(facts)
-        .into_iter()
-        .flat_map(|observed| &observed.problems)
-        .map(|(task, problems)| (task.as_str(), problems))
-        .collect();
-    // The mirror exists already, and the risks of its schemas come from the catalog.
-    syncs.remove(AUTO_CREATE_TASK);
-    syncs.remove(SCHEMAS_TASK);
-    let topic = Subject::Topic(mirror.name.clone());
-    let mut found = Vec::new();
-    for (task, problems) in syncs {
-        let from = problems.partition_point(|problem| problem.subject < topic);
-        let mut own = problems[from..].iter().take_while(|problem| problem.subject == topic);
-        if let Some(problem) = own.find(|problem| problem.is_error()) {
-            found
-                .push(Finding { cause: cause(facts, problem, problems), ..error(task, problem) }.inherited());
-            continue;
-        }
-        let general = problems.iter().take_while(|problem| problem.subject == Subject::Link);
-        let unnamed = problems.iter().rev().take_while(|problem| problem.subject.name().is_none());
-        let unlisted =
-            unnamed.filter(|problem| matches!(problem.subject, Subject::Unlisted { topics: 1.., .. }));
-        let shared = general.chain(unlisted).find(|problem| problem.is_error());
-        found.extend(shared.map(|problem| error(task, problem).inherited()));
+    // An error about a group, an ACL or a schema can affect any topic.
+    let own_details = errors.iter().rev().map(|problem| match &problem.subject {
+        Subject::Topic(topic) => Some((topic.clone(), error(task, problem).detail)),
+        _ => None,
+    });
+    if let Some(details) = own_details.collect() {
+        finding.concern = Concern::Topics(Arc::new(details));
     }
-    found
+    finding
 }
 
 /// Returns the selected share groups. The sync reports them before it has recorded them.

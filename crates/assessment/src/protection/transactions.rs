@@ -4,7 +4,7 @@ use api_model::ProblemKind::{TransactionOpen, TransactionStuck};
 use catalog::MirrorTopic;
 
 use super::finding::Finding;
-use super::{BEHIND_FROM_MS, Facts};
+use super::{BEHIND_FROM_MS, Facts, cut};
 
 /// The transactions of a Flink sink last for a checkpoint interval, which is usually shorter.
 pub(super) const WARNING_FROM_MS: i64 = 3 * 60_000;
@@ -59,5 +59,6 @@ pub(super) fn explain_lag(facts: Facts<'_>, mirror: &MirrorTopic) -> bool {
 pub(super) fn of_mirror(facts: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
     let own = rate("the mirror", lags(facts, mirror).waiting_ms, "a source transaction is open")?;
     // One risk is enough if the whole cut has waited as long.
-    super::cut::old(facts, mirror).is_none_or(|of_cut| of_cut.kind != own.kind).then_some(own)
+    let of_cut = cut::delay(facts).filter(|_| cut::holds(mirror));
+    of_cut.is_none_or(|of_cut| of_cut.kind != own.kind).then_some(own)
 }

@@ -8,7 +8,9 @@ use api_model::{UnfinishedStop, text};
 use catalog::unfinished::{Step, Unfinished};
 use catalog::{Catalog, Link, MirrorTopic};
 
-use super::finding::Finding;
+use super::Facts;
+use super::checks::Outcome;
+use super::finding::{Concern, Finding};
 
 /// The number of refusals in a mirror's row. Those of ACLs and configs come first.
 const REFUSALS_MAX: usize = 20;
@@ -70,8 +72,29 @@ fn noun(step: Step<'_>) -> &'static str {
     }
 }
 
+/// These topics have stopped, so they change nothing about a stop of the others.
+pub(super) fn of_link(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
+    let found = catalog.unfinished_stops(&link.id).flat_map(|(topic, stop)| findings(topic, &stop.steps));
+    found.map(|finding| finding.about_no_mirror().elsewhere()).collect()
+}
+
+pub(super) fn of_result(Facts { catalog, link, .. }: Facts<'_>, outcome: Outcome<'_>) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if outcome.operation.is_some() {
+        // A reversal removes the operation's mirrors from the link.
+        for (topic, steps) in catalog.unfinished_in_operation(link) {
+            found.extend(findings(topic, steps));
+        }
+        return found;
+    }
+    for MirrorTopic { name, .. } in outcome.stopped {
+        found.extend(of_topic(catalog, link, name).into_iter().flat_map(|steps| findings(name, steps)));
+    }
+    found
+}
+
 /// Returns an error for each refused step, and a warning for each pending one.
-pub(super) fn findings(topic: &Arc<str>, steps: &Unfinished) -> impl Iterator<Item = Finding> {
+fn findings(topic: &Arc<str>, steps: &Unfinished) -> impl Iterator<Item = Finding> {
     steps.steps().map(move |(step, refusal)| {
         let mut finding = match refusal {
             Some(refusal) => Finding::new(StepRefused, refusal),
@@ -79,6 +102,7 @@ pub(super) fn findings(topic: &Arc<str>, steps: &Unfinished) -> impl Iterator<It
                 Finding::new(StepPending, format!("the destination has not accepted the {} yet", noun(step)))
             }
         };
+        finding.concern = Concern::Mirror;
         finding.owed = Some(noun(step));
         finding.topics = [topic].into_iter().collect();
         if let Step::Offsets { group } = step {

@@ -9,39 +9,53 @@ use catalog::{Link, LinkId, MirrorTopic};
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::{
-    Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, applications, aspects, completed_stop,
+    Assessment, Facts, Finding, Loss, ProtectionLevel, Report, RiskSeverity, applications, aspects,
+    completed_stop,
 };
 
-impl Facts<'_> {
+impl Report<'_> {
     /// Adds each upstream link of the running `mirrors` to their assessment.
-    pub(super) fn add_upstream(self, assessed: &mut Assessment, mirrors: &[&MirrorTopic]) {
-        let routes = self.catalog.routes();
-        if routes.arriving_at(&self.link.source_cluster_id).next().is_none() {
+    pub(super) fn add_upstream(&self, assessed: &mut Assessment, mirrors: &[&MirrorTopic]) {
+        let Facts { catalog, link, .. } = self.facts;
+        let routes = catalog.routes();
+        if routes.arriving_at(&link.source_cluster_id).next().is_none() {
             return;
         }
         let mut by_link: BTreeMap<&LinkId, (&Link, Vec<&MirrorTopic>)> = BTreeMap::new();
         for mirror in mirrors.iter().filter(|mirror| completed_stop(mirror).is_none()) {
-            for hop in routes.to_origin(self.link, &mirror.source_topic) {
+            for hop in routes.to_origin(link, &mirror.source_topic) {
                 by_link.entry(&hop.link.id).or_insert((hop.link, Vec::new())).1.push(hop.mirror);
             }
         }
         for (link, hops) in by_link.into_values() {
-            let facts = Facts { link, ..self };
-            let upstream = match hops[..] {
-                // A list of mirrors must not assess the whole upstream link for each of its rows.
-                [only] if mirrors.len() == 1 && self.link.mirrors.len() > 1 => facts.of_one_hop(only, false),
-                _ => facts.of_one_link(&hops, StopKind::FailOver),
-            };
-            assessed.findings.extend(self.risk(link, &upstream));
-            if let Some((own, upstream)) = assessed.aspects.as_mut().zip(upstream.aspects.as_ref()) {
-                let name = self.snapshot.visible.has_link(link).then_some(&*link.name);
-                aspects::add_upstream(own, name, upstream);
-            }
-            assessed.loss = behind(assessed.loss.clone(), upstream.loss);
-            let (age_ms, _) = applications::offsets_age(facts);
-            assessed.offsets_age_ms =
-                assessed.offsets_age_ms.zip(age_ms).map(|(own, upstream)| own.saturating_add(upstream));
+            self.facts.add_hop(assessed, link, self.upstream(link).of_mirrors(&hops, StopKind::FailOver));
         }
+    }
+
+    /// Adds each upstream mirror of a running mirror to its assessment.
+    pub(super) fn add_upstream_of_mirror(&self, assessed: &mut Assessment, mirror: &MirrorTopic) {
+        for hop in self.facts.catalog.routes().to_origin(self.facts.link, &mirror.source_topic) {
+            let report = self.upstream(hop.link);
+            self.facts.add_hop(
+                assessed,
+                hop.link,
+                report.with_cut_of_link(report.of_running(hop.mirror, false)),
+            );
+        }
+    }
+}
+
+impl Facts<'_> {
+    fn add_hop(self, assessed: &mut Assessment, link: &Link, upstream: Assessment) {
+        assessed.findings.extend(self.risk(link, &upstream));
+        if let Some((own, upstream)) = assessed.aspects.as_mut().zip(upstream.aspects.as_ref()) {
+            let name = self.snapshot.visible.has_link(link).then_some(&*link.name);
+            aspects::add_upstream(own, name, upstream);
+        }
+        assessed.loss = behind(assessed.loss.clone(), upstream.loss);
+        let (age_ms, _) = applications::offsets_age(Facts { link, ..self });
+        assessed.offsets_age_ms =
+            assessed.offsets_age_ms.zip(age_ms).map(|(own, upstream)| own.saturating_add(upstream));
     }
 
     fn risk(self, upstream: &Link, assessed: &Assessment) -> Option<Finding> {

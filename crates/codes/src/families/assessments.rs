@@ -27,7 +27,7 @@ pub const PROTECTION_LEVELS: Family = Family {
             name: "AT_RISK",
             meaning: "A risk is an ERROR.",
             consequence: "A failover may lose more than the lag, or clients may be unable to continue. The \
-                health of a running link or mirror is DEGRADED or worse.",
+                health of a running link is DEGRADED or worse, and so is that of a mirror whose own error it is.",
             fix: "Run 'lockstep link describe LINK' for each risk, its topics or groups, and its fix.",
         },
         Code {

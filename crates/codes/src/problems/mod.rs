@@ -43,8 +43,6 @@ pub enum Effect {
 pub struct Circumstances {
     /// An operator's explicit setting causes the problem, so it is a notice.
     pub is_chosen: bool,
-    /// A mirror shows a problem of its link. Only the link has it as an error.
-    pub is_inherited: bool,
     /// The problem concerns other topics than the assessed ones, so it has no effect on their stop.
     pub is_elsewhere: bool,
     /// Clients write in each cluster of the link's ring. This changes only the fix.
@@ -75,9 +73,6 @@ impl Row {
     pub fn under(mut self, circumstances: Circumstances) -> Self {
         if circumstances.is_chosen {
             self.severity = RiskSeverity::Notice;
-        }
-        if circumstances.is_inherited {
-            self.severity = self.severity.min(RiskSeverity::Warning);
         }
         if circumstances.is_elsewhere {
             self.effect = Effect::None;

@@ -10,6 +10,7 @@ use api_model::{
     CreateMirror, CreateMirrors, CreatedMirrorRow, CreatedMirrors, MirrorPlanBody, MirrorRow,
     PlannedAdoption, PlannedPartition, Resource,
 };
+use assessment::protection::Facts;
 use assessment::snapshot::FleetSnapshot;
 use catalog::command::NewMirror;
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
@@ -260,7 +261,7 @@ fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
 
 pub async fn row(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Resource<MirrorRow> {
     let snapshot = api.fleet.mirrors(catalog, &[(link, mirror)]).await;
-    views::mirror(catalog, link, mirror, &snapshot)
+    views::mirror(&Facts { catalog, link, snapshot: &snapshot }.report(), mirror)
 }
 
 /// Returns one page of the mirror topics of a link, or of all of the caller's links.
@@ -293,7 +294,11 @@ pub async fn list(
     });
     let page = paging::select(keyed, page.page_size, page.page_token.as_deref())?;
     let seen = api.fleet.mirrors(&applied.catalog, page.items()).await;
-    Ok(page.map(|(link, mirror)| views::mirror(&applied.catalog, link, mirror, &seen)))
+    let mut reports = BTreeMap::new();
+    Ok(page.map(|(link, mirror)| {
+        let facts = Facts { catalog: &applied.catalog, link, snapshot: &seen };
+        views::mirror(reports.entry(&link.id).or_insert_with(|| facts.report()), mirror)
+    }))
 }
 
 /// Returns the row of one mirror topic, optionally with the failures from its history.

@@ -203,10 +203,11 @@ impl TopicOutcomes {
             kind == StopKind::FailOver && lands_on_cut(link, mirrors.iter().map(|mirror| &*mirror.name));
         let whole = facts.of_stop(mirrors, kind);
         self.protection = Some(whole.to_row(link));
+        let report = facts.report();
         for row in &mut self.rows {
             let mirror = link.mirror_or_copy(row.body.mirror_topic_name.as_str());
             row.body.protection = mirror.map(|mirror| {
-                facts.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(link)
+                report.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(link)
             });
             row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
         }

@@ -86,8 +86,8 @@ async fn link(api: &Api, catalog: &Catalog, link: &Link, topic: Option<&str>) ->
         true => api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await,
         false => api.fleet.mirrors(catalog, &mirrors).await,
     };
-    facts.mirrors =
-        mirrors.iter().map(|(_, mirror)| views::mirror(catalog, link, mirror, &snapshot).body).collect();
+    let report = assessment::protection::Facts { catalog, link, snapshot: &snapshot }.report();
+    facts.mirrors = mirrors.iter().map(|(_, mirror)| views::mirror(&report, mirror).body).collect();
     facts.observed = snapshot.link(link);
     facts.snapshot = snapshot;
     let mut link = observed.add_to(link, &mut facts.snapshot, api.clock.now_ms());

@@ -95,7 +95,9 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
     let catalog = Catalog::default();
     let scope = Scope::new(&catalog, link, None);
     let row = |mirror| {
-        let mut row = views::mirror(&catalog, link, mirror, &FleetSnapshot::default()).body;
+        let facts =
+            assessment::protection::Facts { catalog: &catalog, link, snapshot: &FleetSnapshot::default() };
+        let mut row = views::mirror(&facts.report(), mirror).body;
         row.health = "OK".into();
         row.mirror_lags[0].lag = Some(7);
         row.mirror_lags[0].state = "RUNNING".into();

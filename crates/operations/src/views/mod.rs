@@ -36,7 +36,7 @@ use api_model::{
     Problem, Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
 };
 use assessment::health::{self, LinkHealth, MirrorHealth};
-use assessment::protection::{self, Facts};
+use assessment::protection::{self, Facts, Report};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use assessment::wording::{format_partitions, rfc3339};
 use catalog::model::MirrorPartition;
@@ -248,14 +248,10 @@ pub fn status(link: &Link, snapshot: &FleetSnapshot, mirror: &MirrorTopic) -> st
     }
 }
 
-pub fn mirror(
-    catalog: &Catalog,
-    link: &Link,
-    mirror: &MirrorTopic,
-    snapshot: &FleetSnapshot,
-) -> Resource<MirrorRow> {
+pub fn mirror(report: &Report<'_>, mirror: &MirrorTopic) -> Resource<MirrorRow> {
+    let Facts { catalog, link, snapshot } = report.facts;
     let mut observed = snapshot.partitions(link, mirror);
-    let MirrorHealth { topic: assessed, partitions } = health::of_mirror(catalog, link, mirror, snapshot);
+    let MirrorHealth { topic: assessed, partitions } = health::of_mirror(report, mirror);
     let lags = (0..).zip(&mirror.partitions).zip(partitions).map(|((index, partition), assessed)| {
         let owner = partition.assignment.as_ref().map(|a| a.node);
         let node = owner.and_then(|owner| catalog.nodes.get(&owner));
@@ -362,7 +358,7 @@ pub fn mirror(
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status,
-        protection: Facts { catalog, link, snapshot }.of_mirror(mirror).to_mirror_row(link, &mirror.name),
+        protection: report.of_mirror(mirror).to_mirror_row(link, &mirror.name),
         health: assessed.health,
         health_reason: assessed.reason,
         mirror_topic_error: failure.map_or(MirrorTopicError::NoError, |(_, f)| f.error.name().into()),

@@ -102,6 +102,7 @@ pub fn render(
         if let Some(pace) = registry.and_then(|o| o.pacer(&link.id)) {
             throttle(&mut gauges, labels, &*pace);
         }
+        let report = Facts { catalog, link, snapshot }.report();
         for mirror in link.listed_mirrors() {
             for assignment in mirror.partitions.iter().filter_map(|p| p.assignment.as_ref()) {
                 let node = catalog.nodes.get(&assignment.node).map_or("", |node| &*node.name);
@@ -111,7 +112,7 @@ pub fn render(
             gauges.add(table::TOPIC_COUNT, [labels[0], labels[1], status.name()], 1.0);
             // A stopped mirror has no owner and no lag, and its row can take a pass over the whole link.
             if status != MirrorStatus::Stopped {
-                let row = views::mirror(catalog, link, mirror, snapshot).body;
+                let row = views::mirror(&report, mirror).body;
                 mirror_topic(&mut gauges, labels, &row, node);
             }
         }

@@ -189,8 +189,9 @@ fn check_sources(plan: &mut OperationPlan, Facts { catalog, link, snapshot }: Fa
 /// Refuses a block that would lock out readers, or that would keep the writers waiting for long.
 fn check_block(plan: &mut OperationPlan, facts: Facts<'_>, block: &BlockFacts) {
     let Facts { catalog, link, .. } = facts;
+    let report = facts.report();
     for mirror in link.mirrors.values().filter(|mirror| !is_stop_final(mirror)) {
-        let loss = facts.of_mirror(mirror).loss;
+        let loss = report.of_mirror(mirror).loss;
         let why = if block.without_acl.contains(&mirror.source_topic) {
             "the source topic has no ACL. With allow.everyone.if.no.acl.found, the block would lock out \
              its readers and Lockstep; grant them READ on it first"

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api_model::states::Health;
 use assessment::health::{crowded_out_at, of_link, of_mirror, of_view};
+use assessment::protection::Facts;
 use assessment::snapshot::{FleetSnapshot, LinkEnd, ObservedLink, ObservedMirror, StatusResponse};
 use catalog::model::{EarlyDeletion, MirrorPartition};
 use catalog::{Catalog, Failure, Link, MirrorError, MirrorTopic, Node, NodeId, NodeState};
@@ -171,8 +172,8 @@ impl TestFleet {
         let mirror = &self.link.mirrors["orders"];
         let results = [[1, 2, 3], [2, 3, 1], [3, 1, 2]].map(|order| {
             let snapshot = self.snapshot(order);
-            let both =
-                [of_mirror(catalog, link, mirror, &snapshot).topic, of_link(catalog, link, &snapshot).link];
+            let report = Facts { catalog, link, snapshot: &snapshot }.report();
+            let both = [of_mirror(&report, mirror).topic, of_link(catalog, link, &snapshot).link];
             for one in &both {
                 assert!(
                     one.health == health && one.reason.as_deref().unwrap_or("").contains(expected_text),

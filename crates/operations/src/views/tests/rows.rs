@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api_model::MirrorRow;
+use assessment::protection::Facts;
 use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusResponse};
 use catalog::model::MirrorPartition;
 use catalog::{Catalog, Cluster, Failure, LinkId, MirrorError, Node, NodeId};
@@ -57,7 +58,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
     let mirrors =
         vec![(parent.key(&mirror.name), ObservedMirror { partitions, ..ObservedMirror::default() })];
     snapshot.add(NodeId(2), None, StatusResponse { mirrors, ..StatusResponse::default() });
-    views::mirror(&catalog, &parent, &mirror, &snapshot).body
+    views::mirror(&Facts { catalog: &catalog, link: &parent, snapshot: &snapshot }.report(), &mirror).body
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Mirror topics and the actions on them.
 
 use api_model::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
+use assessment::protection::Facts;
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use catalog::{Link, MirrorTopic};
@@ -204,10 +205,11 @@ pub async fn with_lags(
     let found: Vec<(&Link, &MirrorTopic)> =
         results.iter().filter_map(|row| find(&row.body.mirror_topic_name)).collect();
     let snapshot = api.fleet.mirrors(catalog, &found).await;
+    let report = link.map(|link| Facts { catalog, link, snapshot: &snapshot }.report());
     let translate = |row: AlterMirrorRow| {
-        let lags: Vec<Lag> = match find(&row.mirror_topic_name) {
-            Some((link, mirror)) => {
-                views::mirror(catalog, link, mirror, &snapshot).body.mirror_lags.iter().map(Lag::of).collect()
+        let lags: Vec<Lag> = match report.as_ref().zip(find(&row.mirror_topic_name)) {
+            Some((report, (_, mirror))) => {
+                views::mirror(report, mirror).body.mirror_lags.iter().map(Lag::of).collect()
             }
             // The preview of a restore has partitions, but no mirror yet.
             None => {

@@ -82,8 +82,9 @@ pub async fn topics(
     let link = find_link(catalog, &cluster, &link)?;
     let overview = api.fleet.overview(catalog, std::iter::once(link));
     let (snapshot, measured) = join(overview, api.fleet.measures(catalog, vec![link.id.clone()])).await;
+    let report = Facts { catalog, link, snapshot: &snapshot }.report();
     let summary = |mirror: &MirrorTopic| {
-        let assessed = health::of_mirror(catalog, link, mirror, &snapshot).topic;
+        let assessed = health::of_mirror(&report, mirror).topic;
         TopicSummary {
             mirror_topic_name: mirror.name.to_string(),
             source_topic_name: mirror.source_topic.to_string(),
@@ -91,7 +92,7 @@ pub async fn topics(
             mirror_status: views::status(link, &snapshot, mirror),
             health: assessed.health,
             health_reason: assessed.reason,
-            protection_level: Facts { catalog, link, snapshot: &snapshot }.of_mirror(mirror).level(),
+            protection_level: report.of_mirror(mirror).level(),
             lag: (mirror.status != MirrorStatus::Stopped)
                 .then(|| measures::topic_lag(&measured, link, mirror)),
             stop_summary: views::stop_result::of(catalog, link, mirror).map(|result| result.summary),

@@ -1,5 +1,6 @@
 //! Checks that health, protection, `doctor`, the dry run, the stop's result, the task list and the metrics agree.
 
+mod mirrors;
 mod situations;
 mod world;
 

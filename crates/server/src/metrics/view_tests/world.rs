@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api_model::limits::LISTED_MAX;
-use api_model::{DoctorReport, LinkRow, Problem, Protection};
+use api_model::{DoctorReport, LinkRow, MirrorRow, Problem, Protection};
 use assessment::protection::Facts;
 use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusResponse, link_owners};
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
@@ -138,6 +138,12 @@ impl World {
         views::link(&self.catalog, &self.link, &self.snapshot(), true).body
     }
 
+    pub fn mirror_rows(&self) -> Vec<MirrorRow> {
+        let snapshot = self.snapshot();
+        let report = Facts { catalog: &self.catalog, link: &self.link, snapshot: &snapshot }.report();
+        self.link.mirrors.values().map(|mirror| views::mirror(&report, mirror).body).collect()
+    }
+
     pub fn dry_run(&self) -> Protection {
         let mut plan = link_operation::OperationPlan::new(OperationKind::Failover);
         plan.add_stops(
@@ -155,10 +161,8 @@ impl World {
     pub fn doctor(&self, topic: Option<&str>) -> DoctorReport {
         let scope = Scope::new(&self.catalog, &self.link, topic);
         let snapshot = self.snapshot();
-        let mirrors = scope
-            .running()
-            .map(|mirror| views::mirror(&self.catalog, &self.link, mirror, &snapshot).body)
-            .collect();
+        let report = Facts { catalog: &self.catalog, link: &self.link, snapshot: &snapshot }.report();
+        let mirrors = scope.running().map(|mirror| views::mirror(&report, mirror).body).collect();
         let mut facts = LinkFacts {
             has_majority: true,
             mirrors,

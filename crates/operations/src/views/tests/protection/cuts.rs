@@ -99,7 +99,7 @@ fn nothing_is_consistent_while_any_topic_is_known_to_lack_something() {
 fn a_result_counts_the_ranges_as_lost_and_waits_for_all_mirrors() {
     let mut case = Case::sealed();
     case.land();
-    let row = views::mirror(&case.catalog, &case.link, &case.link.mirrors["b"], &case.snapshot()).body;
+    let row = case.mirror_row(&case.link.mirrors["b"]);
     let result = row.stop_result.unwrap();
     let found = row.protection;
     assert_eq!(

@@ -26,7 +26,7 @@ fn check_loss(mut case: Case, mirror_end: i64, start: i64, expired: u64) {
         case.first().stop.as_mut().unwrap().ends =
             vec![StoppedPartition { records_end: mirror_end, log_end: mirror_end, source_end }];
         let mirror = case.first().clone();
-        let row = views::mirror(&case.catalog, &case.link, &mirror, &case.snapshot()).body;
+        let row = case.mirror_row(&mirror);
         let loss = row.protection.loss;
         assert_eq!((loss.offsets_min, loss.offsets_expired), (100, expired));
         assert_eq!(row.mirror_lags[0].lag, source_end.and(Some(100)));

@@ -117,6 +117,11 @@ impl Case {
         snapshot
     }
 
+    fn mirror_row(&self, mirror: &MirrorTopic) -> api_model::MirrorRow {
+        let facts = Facts { catalog: &self.catalog, link: &self.link, snapshot: &self.snapshot() };
+        views::mirror(&facts.report(), mirror).body
+    }
+
     /// Checks the link's row in the API.
     #[track_caller]
     fn check(&self, level: ProtectionLevel, health: &str, offsets: Option<i64>) -> Protection {
@@ -301,7 +306,7 @@ fn foreign_records_do_not_count_as_mirrored() {
             case.check(AtRisk, "FAILED", None).summary,
             format!("a failover now loses at least {lost} records")
         );
-        let row = views::mirror(&case.catalog, &case.link, &case.link.mirrors["a"], &case.snapshot()).body;
+        let row = case.mirror_row(&case.link.mirrors["a"]);
         assert_eq!(row.mirror_lags[0].lag, Some(lost));
     }
 }
