@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::governor::{QUOTA_WINDOW_TIME_MAX, Rate};
+
 /// Kafka's default of `quota.window.num`. Each sample lasts one second.
 const WINDOW_SECONDS: usize = 11;
-/// A broker keeps a burst for up to one sample longer than its window.
-const PAUSE_MAX: Duration = Duration::from_secs(12);
 /// The part of the estimated quota that the connection uses. The rest absorbs the bursts of live partitions.
 const QUOTA_SHARE: f64 = 0.95;
 /// The lowest rate, for a connection that was throttled because of other connections.
@@ -63,9 +63,9 @@ struct Pacing {
 }
 
 impl Pacing {
-    fn bytes_per_second(&self, now: Instant) -> f64 {
-        let growing_for = (now - self.began_at).saturating_sub(STEADY_TIME);
-        self.steady_bytes_per_second * growing_for.div_duration_f64(DOUBLING_TIME).exp2()
+    fn rate(&self, now: Instant) -> Rate {
+        let growing_for = (now - self.began_at).min(PACING_TIME_MAX).saturating_sub(STEADY_TIME);
+        Rate::new(self.steady_bytes_per_second * growing_for.div_duration_f64(DOUBLING_TIME).exp2())
     }
 }
 
@@ -108,7 +108,7 @@ impl BacklogPacer {
 
     /// Returns the most that one request may carry of backlogs, or `None` if they are not paced.
     pub fn slice_bytes(&self, now: Instant) -> Option<usize> {
-        let bytes = self.pacing.as_ref()?.bytes_per_second(now) * SLICE_TIME.as_secs_f64();
+        let bytes = self.pacing.as_ref()?.rate(now).bytes_in(SLICE_TIME);
         Some((bytes as usize).max(PACED_BYTES_MIN))
     }
 
@@ -128,9 +128,9 @@ impl BacklogPacer {
         }
         let live_bytes = std::mem::take(&mut pacing.live_bytes);
         let charged_bytes = (backlog_bytes + live_bytes).min(backlog_bytes * BACKLOG_SHARE_DIVISOR);
-        let pause = Duration::from_secs_f64(charged_bytes as f64 / pacing.bytes_per_second(now));
+        let pause = pacing.rate(now).time_for(charged_bytes as f64);
         let lost_time = (now - pacing.backlog_due_at).saturating_sub(SLICE_TIME);
-        pacing.backlog_due_at += lost_time + pause.min(PAUSE_MAX);
+        pacing.backlog_due_at += lost_time + pause.min(QUOTA_WINDOW_TIME_MAX);
     }
 
     pub fn record_throttle(&mut self, now: Instant, throttle: Duration) {
@@ -153,7 +153,7 @@ impl BacklogPacer {
         };
         let quota = self.window_bytes() / (WINDOW_SECONDS as f64 + excess.as_secs_f64());
         let steady_bytes_per_second = (quota * QUOTA_SHARE).max(BYTES_PER_SECOND_MIN);
-        let backlog_due_at = now + self.time_ahead_of(steady_bytes_per_second).min(PAUSE_MAX);
+        let backlog_due_at = now + self.time_ahead_of(steady_bytes_per_second).min(QUOTA_WINDOW_TIME_MAX);
         self.pacing = Some(Pacing { began_at: now, steady_bytes_per_second, backlog_due_at, live_bytes: 0 });
     }
 
@@ -188,7 +188,7 @@ mod tests {
     fn backlogs_wait_until_a_burst_has_left_the_window_and_are_free_once_the_quota_is_gone() {
         let start = Instant::now();
         let mut pacer = after_burst(start);
-        assert_eq!(pacer.held_until(start), Some(start + PAUSE_MAX));
+        assert_eq!(pacer.held_until(start), Some(start + QUOTA_WINDOW_TIME_MAX));
         assert_eq!(pacer.slice_bytes(start), Some(237_500));
         assert_eq!(pacer.slice_bytes(start + STEADY_TIME + DOUBLING_TIME), Some(475_000));
         pacer.advance(start + PACING_TIME_MAX);
@@ -199,7 +199,7 @@ mod tests {
     fn live_partitions_leave_backlogs_a_quarter() {
         let start = Instant::now();
         let mut pacer = after_burst(start);
-        let now = start + PAUSE_MAX;
+        let now = start + QUOTA_WINDOW_TIME_MAX;
         pacer.record_bytes(now, 9_000_000, 237_500);
         assert_eq!(pacer.held_until(now), Some(now + SECOND));
     }

@@ -228,7 +228,8 @@ impl PacerStatus for LinkPacer {
     }
 
     fn governor_view(&self) -> Option<GovernorView> {
-        Some(self.destination_governor()?.with(|state, now| state.view(now)))
+        let governor = self.destination_governor()?;
+        Some(governor.with(|state, now| state.view(now, governor.login())))
     }
 }
 

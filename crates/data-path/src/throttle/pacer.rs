@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::governor::{End, GovernorState, Load, Moment, Priority};
+use super::governor::{End, GovernorState, LIVE_HEAD_START_TIME, Lane, Load, Moment, Priority, WAIT_MAX};
 use super::link_pacer::{LinkPacer, ThroughputCap, Waiting};
 use crate::status::flow::ThrottleReason;
 
@@ -14,14 +14,9 @@ use crate::status::flow::ThrottleReason;
 /// of CPU time, in which a broker ingests about 4 KiB (`cargo xtask bench fills`, `cargo xtask bench`).
 const MARKER_BYTES: usize = 4 * 1024;
 
-/// The longest wait before an appender checks the cap again, because the cap may be raised in the meantime.
-const WAIT_MAX: Duration = Duration::from_millis(50);
-
 /// Backlogs that are held below a quota are checked at this interval, because the governor may take the pacing over.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Live partitions may send this much earlier than the cap allows, so that they get ahead of other appenders' backlogs.
-const LIVE_HEAD_START: Duration = Duration::from_millis(100);
 /// Backlogs get this fraction of their wait as a head start, so that the appenders take turns.
 const BACKLOG_HEAD_START_DIVISOR: u32 = 300;
 
@@ -70,12 +65,12 @@ impl Pacer {
     }
 
     /// Asks the destination's governor, unless the link does not yield to clients.
-    fn govern<T>(&self, decide: impl FnOnce(&mut GovernorState, Moment, i32) -> T) -> Option<T> {
-        Some(self.link.destination_governor()?.with(|state, now| decide(state, now, self.broker)))
+    fn govern<T>(&self, decide: impl FnOnce(&mut GovernorState, Moment, Lane) -> T) -> Option<T> {
+        Some(self.link.destination_governor()?.with_lane(self.broker, decide))
     }
 
     fn governor_wait(&self, in_flight: usize, priority: Priority) -> Option<Duration> {
-        self.govern(|state, now, broker| state.wait(now, broker, in_flight, priority)).flatten()
+        self.govern(|state, now, lane| state.wait(now, lane, in_flight, priority)).flatten()
     }
 
     /// Returns the time until which an appender with `in_flight` requests must wait, or `None` if it may send
@@ -92,7 +87,7 @@ impl Pacer {
 
     /// Works like [`Self::wait_until`] for a request with a batch of a live partition.
     pub fn live_wait_until(&mut self, now: Instant, in_flight: usize) -> Option<Instant> {
-        let cap_wait = self.cap().wait().map(|wait| wait.saturating_sub(LIVE_HEAD_START));
+        let cap_wait = self.cap().wait().map(|wait| wait.saturating_sub(LIVE_HEAD_START_TIME));
         self.longest_wait(now, self.muted_until, cap_wait, self.governor_wait(in_flight, Priority::Live))
     }
 
@@ -120,7 +115,7 @@ impl Pacer {
 
     /// Returns the time until the cap allows a request with a backlog.
     fn backlog_cap_wait(&self, now: Instant) -> Option<Duration> {
-        let head_start = ((now - self.backlog_sent_at) / BACKLOG_HEAD_START_DIVISOR).min(LIVE_HEAD_START / 2);
+        let head_start = ((now - self.backlog_sent_at) / BACKLOG_HEAD_START_DIVISOR).min(LIVE_HEAD_START_TIME / 2);
         Some(self.cap().wait()?.saturating_sub(head_start)).filter(|wait| !wait.is_zero())
     }
 
@@ -140,8 +135,8 @@ impl Pacer {
         governor_wait: Option<Duration>,
     ) -> Option<Instant> {
         let left = |until: Option<Instant>| until.map(|until| until.saturating_duration_since(now));
-        let reason = |state: &mut GovernorState, at, _| match state {
-            _ if state.waits_for_quota(at) => ThrottleReason::Quota,
+        let reason = |state: &mut GovernorState, at, lane| match state {
+            _ if state.waits_for_quota(at, lane) => ThrottleReason::Quota,
             _ if state.yields_to_other_end(at) => ThrottleReason::SourceClients,
             _ => ThrottleReason::Clients,
         };
@@ -176,27 +171,27 @@ impl Pacer {
     /// Records that a Produce request is sent on a connection whose least response time is `round_trip`.
     pub fn on_request_sent(&self, load: Load, round_trip: Option<Duration>) {
         self.cap().consume(load.bytes());
-        self.govern(|state, now, broker| {
-            state.on_produce_sent(now, broker, load, round_trip.unwrap_or_default())
+        self.govern(|state, now, lane| {
+            state.on_produce_sent(now, lane, load, round_trip.unwrap_or_default())
         });
     }
 
     /// Returns the maximum number of in-flight markers for all gaps together.
     pub fn markers_max(&self) -> i64 {
-        let bytes = self.govern(|state, now, broker| state.bytes_max(now, broker, 1)).unwrap_or(usize::MAX);
+        let bytes = self.govern(|state, now, lane| state.bytes_max(now, lane, 1)).unwrap_or(usize::MAX);
         i64::try_from(bytes / MARKER_BYTES).unwrap_or(i64::MAX).max(1)
     }
 
     /// Records that markers are sent. They do not count against the throughput cap, because they are only a
     /// few bytes long.
     pub fn on_markers_sent(&self, markers: i64) {
-        self.govern(|state, now, broker| state.on_markers_sent(now, broker, marker_cost_bytes(markers)));
+        self.govern(|state, now, lane| state.on_markers_sent(now, lane, marker_cost_bytes(markers)));
     }
 
     /// Records the latency of a marker request.
     pub fn on_markers_response(&self, markers: i64, latency: Duration) {
-        self.govern(|state, now, broker| {
-            state.on_markers_response(now, broker, marker_cost_bytes(markers), latency)
+        self.govern(|state, now, lane| {
+            state.on_markers_response(now, lane, marker_cost_bytes(markers), latency)
         });
     }
 
@@ -206,7 +201,7 @@ impl Pacer {
             self.muted_until = Some(now + throttle);
         }
         let stall = self
-            .govern(|state, at, broker| state.on_produce_response(at, broker, load, latency, throttle))
+            .govern(|state, at, lane| state.on_produce_response(at, lane, load, latency, throttle))
             .flatten();
         // A broker that is late every time is slow rather than stalled. The window handles that case.
         if !std::mem::replace(&mut self.was_stalled, stall.is_some()) {

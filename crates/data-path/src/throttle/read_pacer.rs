@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::governor::{BATCH_BYTES, End, Fetched, Priority};
+use super::governor::{BATCH_BYTES, End, Fetched, GovernorState, Priority};
 use super::link_pacer::{Hurry, LinkPacer, Waiting};
 use crate::status::flow::ThrottleReason;
 
@@ -43,7 +43,7 @@ impl ReadPacer {
         self.link.report_other_end_to(End::Source);
         let governor = self.link.source_governor();
         let for_clients = governor.and_then(|governor| {
-            governor.with(|state, at| state.wait(at, self.broker, 0, Priority::Backlog))
+            governor.with_lane(self.broker, |state, at, lane| state.wait(at, lane, 0, Priority::Backlog))
         });
         let reported = for_clients.filter(|_| !self.is_ahead_of_writes && !self.waits_for_quota());
         self.waiting.update(&self.link, now, reported.map(|wait| (wait, self.clients_reason())));
@@ -67,7 +67,7 @@ impl ReadPacer {
     /// Returns the size that the governor allows each of the `fetches` from the broker, if it limits them.
     pub fn governed_bytes(&self, fetches: usize) -> Option<usize> {
         let bytes =
-            self.link.source_governor()?.with(|state, now| state.bytes_max(now, self.broker, fetches));
+            self.link.source_governor()?.with_lane(self.broker, |state, now, lane| state.bytes_max(now, lane, fetches));
         (bytes < usize::MAX).then_some(bytes)
     }
 
@@ -80,7 +80,7 @@ impl ReadPacer {
     /// Records that a fetch for backlogs is sent. Returns true if it yields to clients.
     pub fn on_fetch_sent(&self) -> bool {
         let governor = self.link.source_governor();
-        governor.is_some_and(|governor| governor.with(|state, now| state.on_fetch_sent(now, self.broker)))
+        governor.is_some_and(|governor| governor.with_lane(self.broker, |state, now, lane| state.on_fetch_sent(now, lane)))
     }
 
     /// Keeps the link from yielding while the result is held.
@@ -90,20 +90,20 @@ impl ReadPacer {
 
     pub fn on_throttle(&self, throttle: Duration) {
         if let Some(governor) = self.link.source_governor() {
-            governor.with(|state, now| state.on_throttle(now, self.broker, throttle));
+            governor.with_lane(self.broker, |state, now, lane| state.on_throttle(now, lane, throttle));
         }
     }
 
     /// Returns true if the source has no clients, and the governor only keeps the reads below its quota.
     pub fn waits_for_quota(&self) -> bool {
         let governor = self.link.source_governor();
-        governor.is_some_and(|governor| governor.with(|state, now| state.waits_for_quota(now)))
+        governor.is_some_and(|governor| governor.with_lane(self.broker, GovernorState::waits_for_quota))
     }
 
     /// Returns true if the governor keeps the reads below the broker's quota.
     pub fn governs_quota(&self) -> bool {
         let governor = self.link.source_governor();
-        governor.is_some_and(|governor| governor.with(|state, now| state.paces_quota(now, self.broker)))
+        governor.is_some_and(|governor| governor.with_lane(self.broker, |state, now, lane| state.paces_quota(now, lane)))
     }
 
     /// Counts the records of any response against the cap.
@@ -114,7 +114,7 @@ impl ReadPacer {
     /// Records a response with records of backlogs.
     pub fn on_fetched(&self, fetched: &Fetched, fetches: usize) {
         let Some(governor) = self.link.source_governor() else { return };
-        let is_limited = governor.with(|state, now| state.on_fetched(now, self.broker, fetched, fetches));
+        let is_limited = governor.with_lane(self.broker, |state, now, lane| state.on_fetched(now, lane, fetched, fetches));
         if is_limited && !self.is_ahead_of_writes {
             self.link.record_wait(Instant::now(), self.clients_reason());
         }

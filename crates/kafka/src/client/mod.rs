@@ -168,6 +168,10 @@ impl Client {
         self.inner.config.bootstrap.join(",")
     }
 
+    pub fn config(&self) -> &ClientConfig {
+        &self.inner.config
+    }
+
     pub fn client_id(&self) -> &str {
         &self.inner.config.client_id
     }
@@ -198,6 +202,11 @@ impl Client {
     /// Returns [`Error::Config`] if a `file:` or `env:` reference cannot be resolved.
     pub async fn principal(&self) -> Result<Option<String>, Error> {
         self.inner.dialer.principal().await
+    }
+
+    /// Works like [`Self::principal`] for other settings, whose secrets this client may read too. It connects to nothing.
+    pub async fn principal_with(&self, config: &ClientConfig) -> Result<Option<String>, Error> {
+        Self::new(config.clone(), self.inner.dialer.transport()).principal().await
     }
 
     /// Returns the metadata of the named topics, or of all topics, and updates the brokers' addresses. It

@@ -29,4 +29,5 @@ pub(crate) mod streams;
 pub(crate) mod topic_matrix;
 pub(crate) mod two_owners;
 pub(crate) mod unclean_election;
+mod user_quotas;
 pub(crate) mod verify;

@@ -34,7 +34,7 @@ impl SourceGrowth {
         let before =
             last.filter(|(_, at)| at.elapsed() < GROWTH_AGE_MAX).map_or(high_watermark, |(before, _)| before);
         self.has_grown |= high_watermark > before;
-        (high_watermark - before).max(0) as f64 * self.bytes_per_offset
+        high_watermark.saturating_sub(before).max(0) as f64 * self.bytes_per_offset
     }
 }
 

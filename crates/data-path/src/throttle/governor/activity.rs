@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::status::flow::ClientActivity;
 
-/// The bounds of the time for which clients count as active after their last write. Clients that write
-/// intermittently count as active for longer.
-const ACTIVE_MIN: Duration = Duration::from_secs(2);
-const ACTIVE_MAX: Duration = Duration::from_secs(30);
-/// The factor by which the typical gap between client writes decays each time a write is seen.
-const GAP_DECAY: f64 = 0.9;
+/// Clients count as active for at least this time after a write, or one poll without writes would lift the limit.
+const ACTIVE_TIME_MIN: Duration = Duration::from_secs(2);
+/// They count as active for at most this time, or a rare write would limit the mirrors for good.
+const ACTIVE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The clients' longest gap and highest rate fall by this factor with each measurement, or one outlier would count forever.
+pub const DECAY_FACTOR: f64 = 0.9;
 
 /// Tracks whether clients are likely to write again soon. The default assumes that they are, until a poll is made.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,10 +33,10 @@ impl RecentClients {
         }
         let gap = self.wrote_at.map_or(Duration::ZERO, |at| now.saturating_sub(at));
         // A very long gap does not predict the next one.
-        let gap = if gap <= ACTIVE_MAX { gap } else { Duration::ZERO };
-        self.usual_gap = gap.max(self.usual_gap.mul_f64(GAP_DECAY));
+        let gap = if gap <= ACTIVE_TIME_MAX { gap } else { Duration::ZERO };
+        self.usual_gap = gap.max(self.usual_gap.mul_f64(DECAY_FACTOR));
         self.wrote_at = Some(now);
-        self.active_until = now + self.usual_gap.mul_f64(1.5).clamp(ACTIVE_MIN, ACTIVE_MAX);
+        self.active_until = now + self.usual_gap.mul_f64(1.5).clamp(ACTIVE_TIME_MIN, ACTIVE_TIME_MAX);
     }
 }
 

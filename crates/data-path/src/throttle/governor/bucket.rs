@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-/// The most idle time that the bucket saves up, which is enough to make up for a late timer. A larger burst
-/// would delay the requests of the destination's clients.
-const BURST: Duration = Duration::from_millis(2);
+use super::rate::Rate;
+
+/// The bucket saves up this much idle time, because less would lower the rate after a late timer, and a larger burst
+/// would delay the destination's clients.
+const BURST_TIME: Duration = Duration::from_millis(2);
 
 /// A token bucket that can go into debt. A request of any size may be sent while there is no debt, and the
 /// next request waits until the debt is paid off. A batch that exceeds one second's allowance can therefore
@@ -37,7 +39,7 @@ impl TokenBucket {
     pub fn wait(&mut self, now: Duration) -> Option<Duration> {
         self.refill(now);
         (self.level_bytes < 0.0)
-            .then(|| Duration::from_secs_f64(-self.level_bytes / self.bytes_per_second as f64))
+            .then(|| Rate::new(self.bytes_per_second as f64).time_for(-self.level_bytes))
     }
 
     pub fn consume(&mut self, bytes: usize, now: Duration) {
@@ -48,7 +50,7 @@ impl TokenBucket {
     fn refill(&mut self, now: Duration) {
         let earned = now.saturating_sub(self.refilled_at).as_secs_f64() * self.bytes_per_second as f64;
         self.refilled_at = self.refilled_at.max(now);
-        let most = BURST.as_secs_f64() * self.bytes_per_second as f64;
+        let most = BURST_TIME.as_secs_f64() * self.bytes_per_second as f64;
         self.level_bytes = (self.level_bytes + earned).min(most);
     }
 }

@@ -1,7 +1,7 @@
 //! Polls a cluster to measure how much its clients write. It uses log sizes, or high watermarks if Lockstep
 //! may not read the sizes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,41 +13,37 @@ use kafka::{Client, Error, Metadata};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::configured_quota::ConfiguredQuota;
+use super::accounts::Lane;
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, Replicas, SizeUnit};
+use super::logins::{FleetLogins, Member};
 use super::shares::Shares;
-use super::watch_list::{WatchList, Watched};
-use super::{End, GovernorShared, capacity};
+use super::watch_list::{PARTITIONS_PER_STEP, WatchList, Watched};
+use super::{End, GovernorShared, REFRESH_INTERVAL, capacity};
 use crate::status::flow::ClientActivity;
 
-/// The poll intervals: `POLL_INTERVAL` while mirroring is unlimited, and `POLL_INTERVAL_LIMITED` while
-/// clients write or may write.
+/// An unlimited node polls at this interval, or new clients would compete with it for more than a second or two.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const POLL_INTERVAL_LIMITED: Duration = Duration::from_millis(500);
-/// The first measurement needs two polls, and mirroring is limited until then.
+/// A limited node polls at this interval, or its probes and the clients' rate would be too old to steer by.
+const LIMITED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The second poll and the check for a backlog come this soon, or a node would stay limited or unwatched for a whole interval.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A poll costs the brokers work for each partition, so the interval grows by its base value for every this
-/// many partitions.
-const PARTITIONS_PER_INTERVAL: usize = 5_000;
+/// The interval of a busy node grows only up to this, or a very large cluster's clients would go unnoticed for minutes.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The poll interval of an idle node that manages no link to the cluster.
+/// An idle node still polls a destination at this interval, or the metric of the clients' writes would never change.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The interval at which the list of topics is refreshed while log sizes are unavailable.
-const TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval while that list lacks a new mirror, whose partition leaders decide the node's shares.
+/// The topics are refreshed this soon while they lack a new mirror, or the node's shares would ignore its partition leaders.
 const NEW_TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// The delay before log sizes are requested again after a rejection. The permission may have been granted in
-/// the meantime.
+/// A refused or oversized request is repeated after this time, or every poll would repeat it or miss a new grant for good.
 const SIZES_RETRY_WAIT: Duration = Duration::from_secs(60);
-
-/// The maximum number of high watermarks in one request, which keeps the response within its size limit.
+/// One request asks for at most this many high watermarks, or its response could exceed the size limit.
 const OFFSETS_PER_REQUEST: usize = 2_000;
 
 /// The state that is kept between polls.
 #[derive(Default)]
 struct TrafficPoller {
     watch_list: WatchList,
+    /// The member whose client last read log sizes, or was last asked for high watermarks.
+    working: Option<u64>,
     /// The time until which the poller reads high watermarks instead of log sizes.
     offsets_until: Option<Instant>,
     topics: Option<(Instant, Metadata)>,
@@ -60,12 +56,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     let mut growth = LogGrowth::new(shared.end);
     // The size of the next poll. A failed poll leaves it unchanged, because it may have cost the brokers as much.
     let mut partitions = 0;
-    let mut quota = ConfiguredQuota::default();
-    // The first few fetches could spend all the savings of a quota.
-    if let Some(client) = shared.client() {
-        let bytes_per_second = quota.refresh(&client, shared.end).await;
-        shared.state.lock().set_quota(bytes_per_second);
-    }
+    let mut fleet_logins = FleetLogins::new(shared.end);
     while shared.end == End::Source && shared.state.lock().is_idle() {
         tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
@@ -73,17 +64,18 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let mut pause_min = Duration::ZERO;
         let applied = shared.catalog.watch().borrow().clone();
         let mut writes = None;
-        if let Some(client) = shared.client() {
+        let links: Vec<&Link> = links(shared, &applied.catalog).collect();
+        let members = shared.logins.lock().distinct();
+        if let Some(first) = members.first() {
             let is_busy = !shared.state.lock().is_idle();
             if is_busy {
-                let bytes_per_second = quota.refresh(&client, shared.end).await;
-                shared.state.lock().set_quota(bytes_per_second);
-                probe_brokers(shared, &client).await;
+                shared.quotas_wanted.notify_one();
+                probe_brokers(shared).await;
             }
+            fleet_logins.refresh(&applied.catalog, &links, &first.client).await;
             let watched = poller.watch_list.due(shared.now());
-            let (unit, result) = poller.poll(&client, &watched).await;
-            writes = match result {
-                Ok((sizes, replicas)) => {
+            writes = match poller.poll(&members, &watched).await {
+                Ok((unit, sizes, replicas)) => {
                     let now = shared.now();
                     let mirrors = mirrors(applied.catalog.routes().arriving_at(&shared.cluster_id));
                     poller.lacks_mirror = mirrors.iter().any(|topic| poller.leader_of(topic, 0).is_none());
@@ -109,17 +101,18 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             End::Source => poller.leader_of(&mirror.source_topic, partition),
             End::Destination => poller.leader_of(&mirror.name, partition),
         };
-        let mut shares =
-            Shares::by_partitions(links(shared, &applied.catalog), shared.catalog.node(), leader_of);
+        let shares_of = |links: Vec<&Link>| Shares::by_partitions(links.into_iter(), shared.catalog.node(), leader_of);
+        let principals = shared.state.lock().accounts.principals().clone();
+        let by_principal = fleet_logins.group(&applied.catalog, &links, &members, &principals);
+        let of_principals = by_principal.into_iter().map(|(principal, links)| (principal, shares_of(links))).collect();
+        let of_fleet = shares_of(links);
         let has_clients = {
             let mut state = shared.state.lock();
-            let mirrored = writes.as_ref().and_then(|writes| writes.mirrored);
-            shares.raise_to_sent(state.unpolled_bytes(), mirrored);
-            state.record_poll(shared.now(), writes.as_ref(), &shares, configured);
+            state.record_poll(shared.now(), writes.as_ref(), of_fleet, of_principals, configured);
             state.has_clients(shared.now())
         };
-        let every = if has_clients { POLL_INTERVAL_LIMITED } else { POLL_INTERVAL };
-        let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
+        let every = if has_clients { LIMITED_POLL_INTERVAL } else { POLL_INTERVAL };
+        let every = every * ((partitions / PARTITIONS_PER_STEP) as u32 + 1);
         let pause = if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) };
         drop(applied);
         let polled_at = Instant::now();
@@ -131,17 +124,24 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     }
 }
 
-/// Times a request without work at each broker that the node uses. The poll that follows reports any failure.
-async fn probe_brokers(shared: &GovernorShared, client: &Client) {
-    let brokers = shared.state.lock().used_brokers(shared.now());
-    let probe = |broker: i32| async move {
-        let Ok(connection) = client.control(broker).await else { return };
+/// Times a request without work at each broker that a principal uses, with that principal's own login and route. The
+/// poll that follows reports any failure.
+async fn probe_brokers(shared: &GovernorShared) {
+    let lanes = shared.state.lock().accounts.lanes_in_use(shared.now());
+    let probe = |lane: Lane| async move {
+        let Some(client) = shared.logins.lock().client_of(lane.login).cloned() else { return };
+        let Ok(connection) = client.control(lane.broker).await else { return };
         let sent_at = Instant::now();
         if connection.muted_until().is_none() && connection.heartbeat().await.is_ok() {
-            shared.state.lock().record_probe(shared.now(), broker, sent_at.elapsed());
+            let latency = sent_at.elapsed();
+            let logins = shared.logins.lock();
+            // The login's last link may have stopped in the meantime.
+            if logins.client_of(lane.login).is_some() {
+                shared.state.lock().record_probe(shared.now(), lane, latency);
+            }
         }
     };
-    join_all(brokers.into_iter().map(probe)).await;
+    join_all(lanes.into_iter().map(probe)).await;
 }
 
 /// Returns the links at whose end the governor's cluster is.
@@ -165,7 +165,7 @@ async fn wait_for_backlog(
     configured: Option<u64>,
     partitions: usize,
 ) {
-    let steps = partitions.div_ceil(PARTITIONS_PER_INTERVAL).max(1) as u32;
+    let steps = partitions.div_ceil(PARTITIONS_PER_STEP).max(1) as u32;
     let manager_interval = (POLL_INTERVAL_MAX * steps).min(IDLE_POLL_INTERVAL);
     while shared.state.lock().is_idle() {
         let applied = shared.catalog.applied();
@@ -189,30 +189,54 @@ impl TrafficPoller {
         metadata.topics.get(topic)?.as_ref().ok()?.partitions.get(&partition)?.leader
     }
 
-    /// Returns the size of each partition, and the unit of the sizes.
+    /// Returns the size of each partition from the first client that works, or else the last error. The client of the
+    /// last poll goes first, and high watermarks are read only if no client can read log sizes.
     async fn poll(
         &mut self,
-        client: &Client,
+        members: &[Member],
         watched: &Watched,
-    ) -> (SizeUnit, Result<(PartitionSizes, Replicas), Error>) {
-        if self.offsets_until.is_none_or(|until| Instant::now() >= until) {
-            match sizes(client, watched).await {
-                Err(error) if is_denied_or_unsupported(&error) => {
-                    tracing::info!(%error, "cannot read log sizes; using high watermarks to detect client writes");
-                    self.offsets_until = Some(Instant::now() + SIZES_RETRY_WAIT);
-                }
-                result => {
-                    self.topics = None;
-                    return (SizeUnit::Bytes, result);
-                }
+    ) -> Result<(SizeUnit, PartitionSizes, Replicas), Error> {
+        let is_refused = self.offsets_until.is_some_and(|until| Instant::now() < until);
+        let mut attempts = VecDeque::new();
+        for member in members {
+            match self.working == Some(member.number) {
+                true if is_refused => attempts.push_front((member, SizeUnit::Offsets)),
+                true => attempts.push_front((member, SizeUnit::Bytes)),
+                false => attempts.push_back((member, SizeUnit::Bytes)),
             }
         }
-        let high_watermarks = self.high_watermarks(client, watched).await;
-        (SizeUnit::Offsets, high_watermarks.map(|sizes| (sizes, Replicas::new())))
+        let mut last_error = Error::UnknownBroker(-1);
+        while let Some((member, unit)) = attempts.pop_front() {
+            let result = match unit {
+                SizeUnit::Bytes => sizes(&member.client, watched).await,
+                SizeUnit::Offsets => {
+                    // Each user may describe other topics.
+                    if self.working.replace(member.number) != Some(member.number) {
+                        self.topics = None;
+                    }
+                    self.high_watermarks(&member.client, watched).await.map(|sizes| (sizes, Replicas::new()))
+                }
+            };
+            match result {
+                Ok((sizes, replicas)) => {
+                    if unit == SizeUnit::Bytes {
+                        (self.working, self.offsets_until, self.topics) = (Some(member.number), None, None);
+                    }
+                    return Ok((unit, sizes, replicas));
+                }
+                Err(error) if unit == SizeUnit::Bytes && is_denied_or_unsupported(&error) => {
+                    tracing::info!(%error, "cannot read log sizes; using high watermarks to detect client writes");
+                    self.offsets_until = Some(Instant::now() + SIZES_RETRY_WAIT);
+                    attempts.push_back((member, SizeUnit::Offsets));
+                }
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
     }
 
     async fn high_watermarks(&mut self, client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
-        let age_max = if self.lacks_mirror { NEW_TOPIC_REFRESH_INTERVAL } else { TOPIC_REFRESH_INTERVAL };
+        let age_max = if self.lacks_mirror { NEW_TOPIC_REFRESH_INTERVAL } else { REFRESH_INTERVAL };
         let metadata = match self.topics.take().filter(|(at, _)| watched.is_some() || at.elapsed() < age_max)
         {
             Some(known) => known,

@@ -3,35 +3,39 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The base latency is the minimum of five minutes, which is tracked in ten spans. A shorter time would soon take the
-/// clients' own queue for the base, and a longer one would notice a longer route too late.
-const SPAN: Duration = Duration::from_secs(30);
-const SPANS: usize = 10;
-/// The sizes in one class differ by 2 %. A batch of 1 MB takes 250 ms at 4 MB/s, and 2 % of that must not pass for a
-/// queue.
+/// The base latency expires in spans of this time, or it would be forgotten all at once and the queue would become the base.
+const SPAN_TIME: Duration = Duration::from_secs(30);
+/// The base is the minimum of this many spans, because fewer would take the clients' own queue for it, and more would
+/// notice a longer route too late.
+const BASE_SPANS: usize = 10;
+/// The sizes in one class differ by 2 %, or the transfer of a somewhat larger batch would pass for a queue.
 const CLASSES_PER_DOUBLING: f64 = 32.0;
-/// A queue delays every request, and a garbage collection or a lost packet only one. The least delay of this time, and of
-/// at least this many requests, therefore counts as the queue.
+/// The least delay of this time counts as the queue, or one short hold-up of many fast requests would cut the window.
 const QUEUE_TIME: Duration = Duration::from_millis(30);
-const QUEUE_SAMPLES: usize = 3;
-/// Jitter delays a few requests in a row by chance. Each multiple of this jitter adds a request, up to that number.
-const JITTER_PER_SAMPLE: Duration = Duration::from_millis(2);
+/// At least this many requests count, or a garbage collection or a lost packet, which delays one, would cut the window.
+const QUEUE_SAMPLES_MIN: usize = 3;
+/// Each multiple of this jitter adds a request, because jitter delays a few in a row by chance.
+const JITTER_TIME_PER_SAMPLE: Duration = Duration::from_millis(2);
+/// Jitter raises the number of requests only up to this, or a jittery path would hide a real queue for too long.
 const QUEUE_SAMPLES_MAX: usize = 5;
-/// The jitter is measured over this many requests, and counts from the second number on.
+/// The jitter is measured over this many requests, or a few calm ones would pass for the least jitter of a span.
 const JITTER_SAMPLES: usize = 64;
+/// Fewer requests show no jitter, because the first step of a queue would pass for it.
 const JITTER_SAMPLES_MIN: usize = 6;
-/// The least jitter of this many spans counts. A mirror that fills a queue causes jitter, which must not excuse it.
+/// The least jitter of this many spans counts, or the jitter that a mirror causes by filling a queue would excuse it.
 const JITTER_SPANS: usize = 2;
-/// Noise delays nearly every request, while a queue is empty at times. The jitter is therefore at most this multiple of
-/// the delay within which the fastest quarter of the requests stays.
+/// The least jitter is at most this multiple of a low delay, or a queue that is empty at times would pass for noise.
 const LOW_DELAY_FACTOR: u32 = 2;
+/// The low delay is that of the fastest quarter of the requests, because the very fastest has none even on a noisy path.
 const LOW_DELAY_DIVISOR: usize = 4;
-/// The least of many measurements is too low by about this factor.
+/// The least of many measurements is too low by about this factor, and the usual jitter would then pass for a queue.
 const LEAST_JITTER_FACTOR: f64 = 1.5;
-/// A broker has stalled if a request waited at least `STALL_MIN` and took more than `STALL_FACTOR` times the
-/// usual latency.
-const STALL_MIN: Duration = Duration::from_millis(5);
+/// A stall lasts at least this time, or the noise of a very fast broker would make the appender yield.
+const STALL_TIME_MIN: Duration = Duration::from_millis(5);
+/// A stall takes this multiple of the usual latency, or the noise of a slow broker would make the appender yield.
 const STALL_FACTOR: u32 = 8;
+/// This part of a round trip counts as noise, or the small changes of a long path would pass for a queue.
+pub const ROUND_TRIP_NOISE_DIVISOR: u32 = 8;
 
 /// What the recent responses say about a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,10 +76,10 @@ impl DelayEstimator {
         unavoidable_bytes: usize,
         latency: Duration,
     ) -> Delay {
-        if self.spans.back().is_some_and(|span| now >= span.began_at + SPAN) {
+        if self.spans.back().is_some_and(|span| now >= span.began_at + SPAN_TIME) {
             self.spans.push_back(Span { began_at: now, ..Span::default() });
         }
-        if self.spans.len() > SPANS {
+        if self.spans.len() > BASE_SPANS {
             self.spans.pop_front();
         }
         self.remember(now, bytes, latency);
@@ -85,7 +89,7 @@ impl DelayEstimator {
         self.recent.truncate(JITTER_SAMPLES - 1);
         self.recent.push_front((now, delay));
         self.jitter = self.measure_jitter();
-        let has_stalled = delay >= STALL_MIN && latency > usual * STALL_FACTOR;
+        let has_stalled = delay >= STALL_TIME_MIN && latency > usual * STALL_FACTOR;
         Delay { base, queue: self.queue(), jitter: self.jitter, stall: has_stalled.then_some(delay) }
     }
 
@@ -110,8 +114,8 @@ impl DelayEstimator {
     fn queue(&self) -> Duration {
         let Some((newest_at, _)) = self.recent.front() else { return Duration::ZERO };
         let within_time = self.recent.iter().take_while(|(at, _)| *at + QUEUE_TIME > *newest_at).count();
-        let for_jitter = self.jitter.div_duration_f64(JITTER_PER_SAMPLE) as usize;
-        let samples = (QUEUE_SAMPLES + for_jitter).min(QUEUE_SAMPLES_MAX);
+        let for_jitter = self.jitter.div_duration_f64(JITTER_TIME_PER_SAMPLE) as usize;
+        let samples = (QUEUE_SAMPLES_MIN + for_jitter).min(QUEUE_SAMPLES_MAX);
         let counted = self.recent.iter().take(within_time.max(samples));
         counted.map(|(_, delay)| *delay).min().unwrap_or_default()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::window::BATCH_BYTES;
 
-/// A broker's work for each partition of a request equals that for about this many bytes.
+/// Each partition costs a broker as much as these bytes, or a small request for many partitions would seem to have queued.
 const PARTITION_BYTES: usize = 4 * 1024;
 
 /// The size of one exchange with a broker, by which its latency is judged.

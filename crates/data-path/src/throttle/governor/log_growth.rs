@@ -16,8 +16,7 @@ pub type PartitionSizes = BTreeMap<TopicPartition, i64>;
 /// The brokers that have a replica of each partition. The map is empty if a poll does not say.
 pub type Replicas = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// The prefix of Kafka's internal topics. They hold committed offsets and transaction state. At a destination, those
-/// include Lockstep's own. At a source, they reveal consumers.
+/// Internal topics do not count at a destination, or Lockstep's own commits and transactions would pass for clients.
 const INTERNAL_TOPIC_PREFIX: &str = "__";
 
 /// The writes to a cluster between two polls.
@@ -67,7 +66,7 @@ impl LogGrowth {
             let mut all = Traffic::default();
             let mut by_broker: BTreeMap<i32, Traffic> = BTreeMap::new();
             for (partition, size) in &sizes {
-                let grown = before.get(partition).map_or(0, |before| size - before);
+                let grown = before.get(partition).map_or(0, |before| size.saturating_sub(*before));
                 if grown <= 0 {
                     continue;
                 }
@@ -89,6 +88,7 @@ impl LogGrowth {
         writes
     }
 
+    /// At a source, the internal topics reveal consumers.
     fn traffic_of(&self, topic: &Arc<str>, bytes: f64, mirrors: &BTreeSet<Arc<str>>) -> Traffic {
         if mirrors.contains(topic) {
             Traffic { client_bytes: 0.0, mirror_bytes: bytes }

@@ -1,10 +1,11 @@
 //! The governor limits mirroring to what a cluster's own clients leave (ADR 11).
 //!
 //! Each node has one governor for each destination and each source, shared by all links to or from that cluster. The
-//! governor polls the client traffic. While there is any, a `BrokerControl` for each broker steers the requests by
-//! their latency. It also does so for the clients of a link's other cluster, if the network is full (`shared_line`). The
-//! governor never interrupts a request in flight and never stops a partition.
+//! governor polls the client traffic. While there is any, a `BrokerControl` for each principal and broker steers the
+//! requests by their latency. It also does so for the clients of a link's other cluster, if the network is full
+//! (`shared_line`). The governor never interrupts a request in flight and never stops a partition.
 
+mod accounts;
 mod activity;
 mod broker;
 mod bucket;
@@ -14,9 +15,11 @@ mod configured_quota;
 mod delay;
 mod exchange;
 mod log_growth;
+mod logins;
 mod pauses;
-mod quota;
+mod rate;
 mod shared_line;
+mod shared_quota;
 mod shares;
 mod state;
 mod usage;
@@ -30,20 +33,27 @@ use std::time::Duration;
 use kafka::Client;
 use parking_lot::Mutex;
 use runtime::clock::WallClock;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+pub use accounts::{Lane, LoginId};
 pub use bucket::TokenBucket;
 pub use exchange::{Fetched, Load};
+pub use rate::Rate;
 pub use shared_line::OtherEnd;
 pub use state::{End, GovernorState, Moment, Priority};
+pub(super) use state::{LIVE_HEAD_START_TIME, WAIT_MAX};
+pub(super) use usage::QUOTA_WINDOW_TIME_MAX;
 pub use window::BATCH_BYTES;
 
+use self::logins::Logins;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 
-/// The timeout of the governor's own requests.
+/// The governor's own requests end after this time, or one silent broker would hold up every poll for a link's timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Quotas and topics are read again after this time, or the governor would miss a change or ask for them at every poll.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Identifies a governor by its cluster's id, and by the end of the links at which the cluster is.
 pub type GovernorKey = (Arc<str>, End);
@@ -67,6 +77,7 @@ struct Governor {
 pub struct Registration {
     governor: Arc<Governor>,
     number: u64,
+    login: LoginId,
 }
 
 struct GovernorShared {
@@ -76,8 +87,10 @@ struct GovernorShared {
     clock: WallClock,
     began: Instant,
     state: Mutex<GovernorState>,
-    /// The clients of the registered links, in the order of their registration.
-    clients: Mutex<BTreeMap<u64, Client>>,
+    /// Take this lock before that of `state`.
+    logins: Mutex<Logins>,
+    /// Tells the task to read the quotas that are due.
+    quotas_wanted: Notify,
 }
 
 impl Governors {
@@ -98,11 +111,10 @@ impl Governors {
             governors.insert(key, Arc::downgrade(&governor));
             governor
         });
-        let mut clients = governor.shared.clients.lock();
-        let number = clients.last_key_value().map_or(0, |(last, _)| last + 1);
-        clients.insert(number, client.with_own_connections(REQUEST_TIMEOUT));
-        drop(clients);
-        Registration { governor, number }
+        let (number, login) = governor.shared.logins.lock().add(client.with_own_connections(REQUEST_TIMEOUT));
+        // The link's first few fetches could spend all the savings of a quota.
+        governor.shared.quotas_wanted.notify_one();
+        Registration { governor, number, login }
     }
 
     /// Returns the tasks of the governors that were created since the last call. A governor outlives the link that
@@ -116,14 +128,29 @@ impl Registration {
     /// Calls `decide` with the governor's state and the current time.
     pub fn with<T>(&self, decide: impl FnOnce(&mut GovernorState, Moment) -> T) -> T {
         let shared = &self.governor.shared;
-        let now = Moment { uptime: shared.now(), wall_ms: shared.clock.now_ms() };
-        decide(&mut shared.state.lock(), now)
+        let wall_ms = shared.clock.now_ms();
+        let mut state = shared.state.lock();
+        // The uptime is read under the lock, so that it never goes back for the state.
+        decide(&mut state, Moment { uptime: shared.now(), wall_ms })
+    }
+
+    /// Works like [`Self::with`] for the link's requests to one broker.
+    pub fn with_lane<T>(&self, broker: i32, decide: impl FnOnce(&mut GovernorState, Moment, Lane) -> T) -> T {
+        self.with(|state, now| decide(state, now, Lane { login: self.login, broker }))
+    }
+
+    pub fn login(&self) -> LoginId {
+        self.login
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.governor.shared.clients.lock().remove(&self.number);
+        let mut logins = self.governor.shared.logins.lock();
+        logins.remove(self.number);
+        if logins.client_of(self.login).is_none() {
+            self.governor.shared.state.lock().accounts.remove(self.login);
+        }
     }
 }
 
@@ -136,7 +163,8 @@ impl Governor {
             clock,
             began: Instant::now(),
             state: Mutex::new(GovernorState::new(end)),
-            clients: Mutex::default(),
+            logins: Mutex::default(),
+            quotas_wanted: Notify::new(),
         });
         Arc::new(Self { shared, alive: watch::Sender::new(()) })
     }
@@ -157,6 +185,7 @@ impl Governor {
                 tokio::select! {
                     biased;
                     _ = alive.changed() => {}
+                    () = configured_quota::read_forever(&shared) => {}
                     () = client_traffic::poll_forever(&shared) => {}
                 }
             }
@@ -175,9 +204,7 @@ impl GovernorShared {
     fn now(&self) -> Duration {
         self.began.elapsed()
     }
-
-    /// Returns the client of the most recently registered link, because that link has the newest settings.
-    fn client(&self) -> Option<Client> {
-        self.clients.lock().values().next_back().cloned()
-    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,10 +5,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The pauses of this time count. It covers three of Linux's slices.
-const KEPT: Duration = Duration::from_millis(350);
-/// Without the longest pause, which may be a garbage collection, they may take this time together.
-const PAUSED_MAX: Duration = Duration::from_millis(30);
+/// The pauses of this time count, because less than three of Linux's slices would not show that they recur.
+const MEMORY_TIME: Duration = Duration::from_millis(350);
+/// The pauses besides the longest may take this time together, or a garbage collection and a little noise would cut the
+/// window.
+const PAUSED_TIME_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct Pauses {
@@ -21,9 +22,9 @@ impl Pauses {
     pub fn record(&mut self, now: Duration, length: Duration) -> bool {
         // Requests that overlap wait for the same pause.
         let length = self.recent.back().map_or(length, |(ended_at, _)| length.min(now - *ended_at));
-        self.recent.retain(|(ended_at, _)| now < *ended_at + length + KEPT);
+        self.recent.retain(|(ended_at, _)| now < *ended_at + length + MEMORY_TIME);
         self.recent.push_back((now, length));
         let lengths = || self.recent.iter().map(|(_, length)| *length);
-        lengths().sum::<Duration>() > lengths().max().unwrap_or_default() + PAUSED_MAX
+        lengths().sum::<Duration>() > lengths().max().unwrap_or_default() + PAUSED_TIME_MAX
     }
 }

@@ -7,15 +7,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A link's report of its other end counts for this time. The link repeats it before each request for a backlog.
+use super::accounts::Lane;
+use super::delay::ROUND_TRIP_NOISE_DIVISOR;
+
+/// A link's report of its other end counts for this time, or the node would keep yielding after the backlog has ended.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
-/// A probe has met a queue if it exceeds the least round trip by this time and by this part of it.
-const QUEUE_MIN: Duration = Duration::from_millis(8);
-const ROUND_TRIP_DIVISOR: u32 = 8;
-/// A garbage collection delays one probe, and a queue delays this many in a row.
+/// A probe must wait this much longer than the noise of its round trip, or a short path's jitter would pass for a full line.
+const QUEUE_TIME_MIN: Duration = Duration::from_millis(8);
+/// This many probes in a row must wait, or a garbage collection, which delays one, would pass for a full line.
 const DELAYED_PROBES_MIN: u32 = 2;
-/// A mirror that yields keeps the queue empty for most of the time, so the network counts as full for this long.
-const FULL_FOR: Duration = Duration::from_secs(600);
+/// The network counts as full for this time, or a mirror would stop yielding as soon as that has emptied the queue.
+const FULL_TIME: Duration = Duration::from_secs(600);
 
 /// What the governor at a link's other end knows while its cluster has clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -30,8 +32,8 @@ pub struct OtherEnd {
 pub struct SharedLine {
     /// The last report, and its time.
     other_end: Option<(OtherEnd, Duration)>,
-    /// The number of delayed probes in a row for each broker.
-    delayed_probes: BTreeMap<i32, u32>,
+    /// The number of delayed probes in a row for each lane whose last probe was delayed.
+    delayed_probes: BTreeMap<Lane, u32>,
     full_until: Duration,
 }
 
@@ -41,13 +43,17 @@ impl SharedLine {
     }
 
     /// Records a request without work. A full disk does not delay it, so the mirrors may still fill an idle cluster's.
-    pub fn record_probe(&mut self, now: Duration, broker: i32, latency: Duration, round_trip: Duration) {
-        let has_waited = latency > round_trip + round_trip / ROUND_TRIP_DIVISOR + QUEUE_MIN;
+    pub fn record_probe(&mut self, now: Duration, lane: Lane, latency: Duration, round_trip: Duration) {
+        let has_waited = latency > round_trip + round_trip / ROUND_TRIP_NOISE_DIVISOR + QUEUE_TIME_MIN;
         let probes_min = if self.was_full(now) { 1 } else { DELAYED_PROBES_MIN };
-        let delayed = self.delayed_probes.entry(broker).or_default();
-        *delayed = if has_waited { delayed.saturating_add(1) } else { 0 };
-        if *delayed >= probes_min {
-            self.full_until = now + FULL_FOR;
+        let before = self.delayed_probes.remove(&lane).unwrap_or(0);
+        if !has_waited {
+            return;
+        }
+        let delayed = before.saturating_add(1);
+        self.delayed_probes.insert(lane, delayed);
+        if delayed >= probes_min {
+            self.full_until = now + FULL_TIME;
         }
     }
 
@@ -64,6 +70,7 @@ impl SharedLine {
 
 #[cfg(test)]
 mod tests {
+    use super::super::LoginId;
     use super::*;
 
     const fn ms(ms: u64) -> Duration {
@@ -74,7 +81,7 @@ mod tests {
     fn is_shared(latencies_ms: &[u64], at_s: u64) -> bool {
         let mut line = SharedLine::default();
         for (second, latency) in (0..).zip(latencies_ms) {
-            line.record_probe(ms(second * 1_000), 1, ms(*latency), ms(80));
+            line.record_probe(ms(second * 1_000), Lane { login: LoginId(0), broker: 1 }, ms(*latency), ms(80));
         }
         line.record_other_end(ms(at_s * 1_000), OtherEnd::default());
         line.other_end(ms(at_s * 1_000)).is_some()

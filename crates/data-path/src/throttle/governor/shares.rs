@@ -10,6 +10,8 @@ pub struct Shares {
     pub of_cluster: f64,
     /// The shares of the brokers that are known to lead a partition of this node.
     by_broker: BTreeMap<i32, f64>,
+    /// The links' running partitions on all nodes.
+    partitions: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -53,12 +55,17 @@ impl Shares {
         }
         let by_broker =
             by_broker.into_iter().filter_map(|(broker, counted)| Some((broker, counted.share()?)));
-        Self { of_cluster: of_cluster.share().unwrap_or(1.0), by_broker: by_broker.collect() }
+        Self { of_cluster: of_cluster.share().unwrap_or(1.0), by_broker: by_broker.collect(), partitions: of_cluster.all }
     }
 
     /// Takes into account that this node wrote `sent` of the `mirrored` bytes.
     pub fn raise_to_sent(&mut self, sent: u64, mirrored: Option<i64>) {
         self.of_cluster = self.of_cluster.max(sent_fraction(sent, mirrored));
+    }
+
+    /// Returns the part that these links have of the partitions of `all` links.
+    pub fn part_of(&self, all: &Self) -> f64 {
+        Partitions { own: self.partitions, all: all.partitions }.share().unwrap_or(1.0)
     }
 
     pub fn of_broker(&self, broker: i32) -> f64 {

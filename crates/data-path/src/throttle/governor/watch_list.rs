@@ -11,10 +11,11 @@ use kafka::api::fetch::TopicPartition;
 
 use super::log_growth::{PartitionSizes, SizeUnit};
 
-/// Every poll of a cluster with up to this many partitions is a full poll.
-const MANY_PARTITIONS: usize = 1_000;
-/// The time between two full polls grows by a second for every this many partitions.
-const PARTITIONS_PER_SECOND: usize = 5_000;
+/// Up to this many partitions, every poll is full, because a watch list would save little and notice a new writer late.
+const FULL_POLL_PARTITIONS_MAX: usize = 1_000;
+/// The time between polls grows by one step for every this many partitions, or the polls would load a large cluster.
+pub const PARTITIONS_PER_STEP: usize = 5_000;
+/// Full polls are at least this far apart, or they would leave no room for the cheaper ones between them.
 const FULL_INTERVAL_MIN: Duration = Duration::from_secs(2);
 
 /// The partitions of one poll. `None` stands for all partitions.
@@ -40,7 +41,7 @@ impl WatchList {
         mirrors: &BTreeSet<Arc<str>>,
     ) {
         let previous = std::mem::take(self).last_full.filter(|(of, _)| *of == unit);
-        if sizes.len() <= MANY_PARTITIONS {
+        if sizes.len() <= FULL_POLL_PARTITIONS_MAX {
             return;
         }
         self.watched = previous.map(|(_, before)| {
@@ -51,7 +52,7 @@ impl WatchList {
         });
         self.last_full = Some((unit, sizes.clone()));
         self.next_full_at =
-            now + FULL_INTERVAL_MIN + Duration::from_secs((sizes.len() / PARTITIONS_PER_SECOND) as u64);
+            now + FULL_INTERVAL_MIN + Duration::from_secs((sizes.len() / PARTITIONS_PER_STEP) as u64);
     }
 }
 

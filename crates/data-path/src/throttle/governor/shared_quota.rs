@@ -7,33 +7,34 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::usage::Usage;
+use super::usage::{QUOTA_WINDOW_TIME_MAX, Usage};
 
-/// With Kafka's defaults, a broker's window is between these times long, depending on its version.
-const WINDOW_MIN: Duration = Duration::from_secs(10);
-const WINDOW_MAX: Duration = Duration::from_secs(12);
-/// The mirrors use this part of what the clients leave. The rest absorbs the error of the estimate.
+/// A broker's window is at least this long by default, and an estimate from the longest alone would be too low.
+const QUOTA_WINDOW_TIME_MIN: Duration = Duration::from_secs(10);
+/// The mirrors use this part of what the clients leave, or an error of the estimate would get the clients throttled.
 const USED_PART: f64 = 0.9;
-/// They use at most this part of a configured quota, which also counts the headers of their requests.
+/// The mirrors use this part of a configured quota, or the headers of their requests would exceed it.
 const CONFIGURED_PART: f64 = 0.95;
-/// The clients' rate is their average over this time.
+/// The clients' rate is their average over this time, because a longer one would make room for them too late.
 const CLIENTS_TIME: Duration = Duration::from_secs(1);
-/// After a throttled response, the clients get the whole quota for this time, so that they catch up first.
+/// The clients get the whole quota for this time after a throttled response, or they would not catch up.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
-/// The estimate is the median of this many. A single one is wrong if a burst is about to leave the window.
+/// The estimate is the median of this many, because a single one is wrong if a burst is about to leave the window.
 const ESTIMATES_MAX: usize = 15;
-/// The estimate holds for this time. It then grows slowly at first, and has doubled after the same time again.
+/// A rate holds for this time and has doubled after the same again, because each try to raise it can throttle the clients.
 const STEADY_TIME: Duration = Duration::from_secs(120);
-/// The estimate is dropped after this time without throttling, or if a window exceeds it by this factor.
-const KEPT: Duration = Duration::from_secs(600);
+/// The estimate is dropped after this time without throttling, or it would outlast a quota that was removed.
+const ESTIMATE_AGE_MAX: Duration = Duration::from_secs(600);
+/// An unthrottled window that exceeds the estimate by this factor drops it, or clients of another user would starve the
+/// mirrors.
 const DISPROVED_FACTOR: f64 = 1.2;
-/// An estimate above this multiple of what the mirrors alone have been allowed consists mostly of clients that do not
-/// share the quota. Their swings and the fleet's floor can then exceed it.
+/// An estimate above this multiple of the mirrors' own rate consists mostly of other users' clients, whose swings would
+/// exceed the quota if the connections stopped their own pacing.
 const PRECISE_FACTOR: f64 = 4.0;
 
 #[derive(Clone, Debug, Default)]
 pub struct SharedQuota {
-    /// The quota of Lockstep's user, if the cluster has revealed it. Only throttling shows whether clients share it.
+    /// The principal's quota, if the cluster has revealed it. Only throttling shows whether clients share it.
     configured_bytes_per_second: Option<f64>,
     /// The time for which the node has copied without throttling, and without seeing the other nodes' traffic.
     unseen_for: Duration,
@@ -62,7 +63,7 @@ impl SharedQuota {
         has_changed
     }
 
-    /// Returns the rate at which the whole fleet spends none of a configured quota's savings.
+    /// Returns the rate at which all nodes together spend none of a configured quota's savings.
     pub fn steady_bytes_per_second(&self) -> Option<f64> {
         Some(self.configured_bytes_per_second? * CONFIGURED_PART * (1.0 + self.borrowed))
     }
@@ -79,7 +80,7 @@ impl SharedQuota {
         if throttle.is_zero() {
             return;
         }
-        if self.calm_for(now) >= WINDOW_MAX {
+        if self.calm_for(now) >= QUOTA_WINDOW_TIME_MAX {
             self.estimates.clear();
             self.highest_bytes_per_second = 0.0;
         }
@@ -96,23 +97,23 @@ impl SharedQuota {
         let rate_with = |throttle: Duration| {
             let rate_of =
                 |window: Duration| usage.all_bytes_within(window) / (window + throttle).as_secs_f64();
-            rate_of((WINDOW_MIN + WINDOW_MAX) / 2).max(rate_of(WINDOW_MAX))
+            rate_of((QUOTA_WINDOW_TIME_MIN + QUOTA_WINDOW_TIME_MAX) / 2).max(rate_of(QUOTA_WINDOW_TIME_MAX))
         };
         if let Some(throttle) = self.unmeasured.take() {
             // If the clients' bytes are unknown, only the last window of the throttling shows what they leave. The
             // mirrors have put no burst into it if they know the quota.
-            if self.configured_bytes_per_second.is_some() && usage.client_bytes_within(WINDOW_MAX) == 0.0 {
+            if self.configured_bytes_per_second.is_some() && usage.client_bytes_within(QUOTA_WINDOW_TIME_MAX) == 0.0 {
                 self.estimates.clear();
             }
             self.record_estimate(rate_with(throttle));
-            let mirror_rate = usage.mirror_bytes_within(WINDOW_MIN) / (WINDOW_MIN + throttle).as_secs_f64();
+            let mirror_rate = usage.mirror_bytes_within(QUOTA_WINDOW_TIME_MIN) / (QUOTA_WINDOW_TIME_MIN + throttle).as_secs_f64();
             self.mirror_bytes_per_second = self.mirror_bytes_per_second.max(mirror_rate);
             return;
         }
         let calm_for = self.calm_for(now);
         let is_exceeded =
             self.estimate(now).is_some_and(|rate| rate_with(Duration::ZERO) > rate * DISPROVED_FACTOR);
-        if calm_for >= KEPT || (calm_for >= WINDOW_MAX && is_exceeded) {
+        if calm_for >= ESTIMATE_AGE_MAX || (calm_for >= QUOTA_WINDOW_TIME_MAX && is_exceeded) {
             *self = Self { configured_bytes_per_second: self.configured_bytes_per_second, ..Self::default() };
         }
     }
@@ -143,7 +144,7 @@ impl SharedQuota {
         self.configured_bytes_per_second.or(estimated)
     }
 
-    /// Returns the rate that the whole fleet may use, or `None` if no quota is known.
+    /// Returns the rate that all nodes together may use, or `None` if no quota is known.
     pub fn spare_bytes_per_second(&self, now: Duration, usage: &Usage) -> Option<f64> {
         if self.throttled_until.is_some_and(|until| now < until + CATCH_UP_TIME) {
             return Some(0.0);
@@ -168,10 +169,10 @@ fn probing(calm_for: Duration) -> f64 {
 fn rate_after_bursts(quota: f64, usage: &Usage) -> f64 {
     let rate_beside = |seconds: u64| {
         let recent = Duration::from_secs(seconds);
-        let unused_bytes = quota * WINDOW_MAX.as_secs_f64() - usage.all_bytes_within(recent);
-        unused_bytes / (WINDOW_MAX - recent).as_secs_f64()
+        let unused_bytes = quota * QUOTA_WINDOW_TIME_MAX.as_secs_f64() - usage.all_bytes_within(recent);
+        unused_bytes / (QUOTA_WINDOW_TIME_MAX - recent).as_secs_f64()
     };
-    (1..=WINDOW_MIN.as_secs()).map(rate_beside).fold(quota, f64::min)
+    (1..=QUOTA_WINDOW_TIME_MIN.as_secs()).map(rate_beside).fold(quota, f64::min)
 }
 
 #[cfg(test)]
