@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use api_model::text::and_more;
 use catalog::{Catalog, Link, MirrorKey, NodeId};
 
 /// The topic name and index of a mirror partition within one link.
@@ -120,11 +121,7 @@ const NAMED_MAX: usize = 16;
 impl fmt::Display for LinkPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |keys: &mut dyn Iterator<Item = String>, count: usize| {
-            let mut text = keys.take(NAMED_MAX).collect::<Vec<_>>().join(" ");
-            if count > NAMED_MAX {
-                text.push_str(&format!(" and {} more", count - NAMED_MAX));
-            }
-            text
+            keys.take(NAMED_MAX).collect::<Vec<_>>().join(" ") + &and_more(count.saturating_sub(NAMED_MAX))
         };
         if !self.stops.is_empty() {
             let mut keys = self.stops.iter().map(|(t, p)| format!("{t}[{p}]"));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use api_model::limits::EXAMPLES_MAX;
+use api_model::text::list;
 use api_model::{Problem, ProblemKind};
 use kafka::api::acls::Operation::{
     self, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
@@ -90,11 +91,7 @@ impl AccessFindings {
 }
 
 pub fn named(resources: &[impl ToString]) -> String {
-    let first: Vec<String> = resources.iter().take(EXAMPLES_MAX).map(ToString::to_string).collect();
-    match resources.len() - first.len() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
+    list(resources.iter().map(ToString::to_string), EXAMPLES_MAX)
 }
 
 pub type Holds = BTreeMap<Acl, Hold>;

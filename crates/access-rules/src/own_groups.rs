@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use api_model::text::capped;
 use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
@@ -64,15 +65,10 @@ pub fn describe(copied: &BTreeSet<Acl>, own_groups: &BTreeSet<String>) -> Vec<St
             named(&covered)
         ))
     };
-    let mut all = copied.iter().filter(|acl| is_group_grant(acl)).filter_map(describe);
-    let mut lines = Vec::from_iter(all.by_ref().take(PATTERNS_NAMED_MAX));
-    let more = all.count();
-    if more > 0 {
-        lines.push(format!(
-            "{more} more of the source's grants also open groups that the destination already has"
-        ));
-    }
-    lines
+    let all = copied.iter().filter(|acl| is_group_grant(acl)).filter_map(describe);
+    capped(all, PATTERNS_NAMED_MAX, |more| {
+        format!("{more} more of the source's grants also open groups that the destination already has")
+    })
 }
 
 pub fn is_group_grant(acl: &Acl) -> bool {

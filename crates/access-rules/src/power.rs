@@ -1,7 +1,7 @@
 //! Describes the ACLs of a link with a prefix that apply outside that prefix.
 
 use api_model::limits::DETAILED_MAX;
-use api_model::text::flag;
+use api_model::text::{capped, flag};
 use kafka::api::acls::Acl;
 use kafka::authorizer::Resource;
 
@@ -37,9 +37,6 @@ pub fn describe(barred: &[&Acl], mut unchanged: Vec<&Acl>) -> Vec<String> {
 }
 
 fn listed(acls: &[&Acl]) -> Option<String> {
-    let mut named: Vec<String> = acls.iter().take(DETAILED_MAX).map(ToString::to_string).collect();
-    if acls.len() > DETAILED_MAX {
-        named.push(format!("and {} more", acls.len() - DETAILED_MAX));
-    }
+    let named = capped(acls.iter().map(ToString::to_string), DETAILED_MAX, |more| format!("and {more} more"));
     (!named.is_empty()).then(|| named.join("; "))
 }

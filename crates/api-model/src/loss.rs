@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::text::counted;
+
 /// The offsets that the source has and the mirrors lack, as of the source's last response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
@@ -66,11 +68,10 @@ impl Loss {
 
     /// Returns text such as `120 offsets` or `at least 3 offsets`.
     pub fn amount(&self, noun: &str) -> String {
-        let plural = if self.offsets_min == 1 { "" } else { "s" };
         match (self.offsets, self.offsets_min) {
-            (Some(exact), _) => format!("{exact} {noun}{plural}"),
+            (Some(exact), _) => counted(exact, noun),
             (None, min) if min > 0 && self.last_known_at.is_none() => {
-                format!("at least {min} {noun}{plural}")
+                format!("at least {}", counted(min, noun))
             }
             (None, _) => format!("an unknown number of {noun}s"),
         }

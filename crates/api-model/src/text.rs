@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+pub use phrases::{Length, and_more, capped, counted, list, plural, shorten, suggestions};
+
 /// The advice for a mirror that cannot be repaired in place. Its topic may hold the only copy of some records.
 pub const KEEP_OR_RECREATE: &str = "to keep the mirror's records, fail it over; for an exact copy, save the records \
      that the source lacks, and then delete the mirror with its topic and create it again";
@@ -65,13 +67,9 @@ pub fn groups(groups: impl Iterator<Item = impl Display>, named_max: usize) -> S
 }
 
 /// Works like [`groups`] for any noun.
-pub fn named(noun: &str, mut names: impl Iterator<Item = impl Display>, named_max: usize) -> String {
-    let named: Vec<String> = names.by_ref().take(named_max).map(|name| format!("'{name}'")).collect();
-    let plural = if named.len() == 1 { "" } else { "s" };
-    match names.count() {
-        0 => format!("{noun}{plural} {}", named.join(", ")),
-        more => format!("{noun}{plural} {} and {more} more", named.join(", ")),
-    }
+pub fn named(noun: &str, names: impl Iterator<Item = impl Display>, named_max: usize) -> String {
+    let names = Vec::from_iter(names.map(|name| format!("'{name}'")));
+    format!("{} {}", plural(names.len(), noun), list(&names, named_max))
 }
 
 /// Returns a size such as `1.5 GB`.

@@ -3,22 +3,17 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text::{list, plural};
 
 /// Returns `partitions 0, 3`, or `None` for an empty list.
 pub fn format_partitions(partitions: &[u32]) -> Option<String> {
-    let mut indexes: Vec<String> = partitions.iter().map(u32::to_string).collect();
-    let more = indexes.len().saturating_sub(MESSAGE_NAMES_MAX);
-    indexes.truncate(MESSAGE_NAMES_MAX);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!indexes.is_empty()).then(|| format!("partitions {}{more}", indexes.join(", ")))
+    (!partitions.is_empty()).then(|| format!("partitions {}", list(partitions, MESSAGE_NAMES_MAX)))
 }
 
 /// Returns `partition 0` or `partitions 0, 3`, or `None` for an empty list.
 pub fn format_partition_list(partitions: &[u32]) -> Option<String> {
-    match partitions {
-        [only] => Some(format!("partition {only}")),
-        several => format_partitions(several),
-    }
+    let noun = plural(partitions.len(), "partition");
+    (!partitions.is_empty()).then(|| format!("{noun} {}", list(partitions, MESSAGE_NAMES_MAX)))
 }
 
 /// Formats milliseconds since the Unix epoch as RFC 3339. Returns `None` if the time is negative or out of

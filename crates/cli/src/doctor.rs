@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api_model::text::printable;
+use api_model::text::{capped, counted, printable};
 use api_model::{AclGrant, DoctorReport, FailoverForecast, Finding, Readiness, Risk, Severity};
 use clap::Args;
 use serde_json::json;
@@ -66,7 +66,7 @@ impl DoctorCommand {
         output::show(self.remote.output, &report.json, || show(&report))?;
         match number_of(&report, Severity::Error) {
             0 => Ok(()),
-            errors => Err(Failure::new(format!("the check found {}", count(errors as i64, "error")))),
+            errors => Err(Failure::new(format!("the check found {}", counted(errors, "error")))),
         }
     }
 
@@ -131,11 +131,11 @@ fn show(report: &DoctorReport) -> String {
         blocks.push(headline + &failover(forecast, &assessed.risks));
     }
     let [errors, warnings, unchecked] = [Severity::Error, Severity::Warning, Severity::NotChecked]
-        .map(|severity| number_of(report, severity) as i64);
+        .map(|severity| number_of(report, severity));
     blocks.push(format!(
         "{}, {}, {unchecked} not checked",
-        count(errors, "error"),
-        count(warnings, "warning")
+        counted(errors, "error"),
+        counted(warnings, "warning")
     ));
     blocks.retain(|block| !block.is_empty());
     blocks.join("\n")
@@ -170,19 +170,9 @@ pub fn problem(finding: &Finding) -> String {
     let mut text =
         paragraph("", INDENT, &format!("{} {}: {}", label(finding.severity), finding.check, finding.message));
     text.extend(finding.advice.iter().map(|advice| paragraph("  > ", INDENT, advice)));
-    text.extend(
-        finding
-            .commands
-            .iter()
-            .take(COMMANDS_MAX)
-            .map(|command| format!("{INDENT}  {}\n", printable(command))),
-    );
-    if finding.commands.len() > COMMANDS_MAX {
-        text.push_str(&format!(
-            "{INDENT}  # and {} more; -o json has all commands\n",
-            finding.commands.len() - COMMANDS_MAX
-        ));
-    }
+    let rest = |more| format!("# and {more} more; -o json has all commands");
+    let commands = capped(finding.commands.iter().map(|command| printable(command)), COMMANDS_MAX, rest);
+    text.extend(commands.iter().map(|command| format!("{INDENT}  {command}\n")));
     text
 }
 
@@ -194,7 +184,7 @@ fn failover(forecast: &FailoverForecast, risks: &[Risk]) -> String {
         Readiness::Uncertain => "UNCERTAIN",
         Readiness::Blocked => "BLOCKED",
     };
-    let mut text = format!("Failover of {} now: {verdict}\n", count(forecast.mirror_topics as i64, "mirror"));
+    let mut text = format!("Failover of {} now: {verdict}\n", counted(forecast.mirror_topics, "mirror"));
     text.extend(
         forecast
             .obstacles
@@ -220,10 +210,6 @@ fn number_of(report: &DoctorReport, severity: Severity) -> usize {
     let counts_effects = severity < Severity::Warning || !report.findings.iter().any(is_cause);
     let alike = report.findings.iter().filter(|finding| finding.severity == severity);
     alike.filter(|finding| counts_effects || finding.caused_by.is_none()).count()
-}
-
-fn count(number: i64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns `text` as a printable paragraph of a report. The first line begins with `start`, and the others with `indent`.

@@ -141,12 +141,6 @@ pub fn time(ms: i64) -> String {
     or_unknown(at.map(humantime::format_rfc3339_millis))
 }
 
-/// Returns text such as "1 topic" or "2 topics".
-pub fn counted(count: impl ToString, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}
-
 /// Formats the value, or returns "unknown" for `None`.
 pub fn or_unknown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "unknown".to_owned(), |value| value.to_string())

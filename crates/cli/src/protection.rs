@@ -1,11 +1,12 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop.
 
+use api_model::text::counted;
 use api_model::{
     Aspect, AspectState, Aspects, LinkRow, Loss, LostMajority, ProblemKind, Protection, ProtectionLevel,
     Risk, RiskSeverity, SchemaSyncState,
 };
 
-use super::output::{self, counted};
+use super::output;
 use super::{terminal, times};
 
 type Field = (&'static str, String);

@@ -1,7 +1,7 @@
 //! `lockstep status`: prints a summary of the fleet, its nodes and its links.
 
 use api_model::states::{Health, LinkState, MirrorStatus};
-use api_model::text::{printable, quote};
+use api_model::text::{counted, printable, quote};
 use api_model::{FleetBody, LinkRow, NodeRow, OperationKind, OperationState, ProblemKind, Split};
 use clap::Args;
 
@@ -10,7 +10,7 @@ use super::client::Received;
 use super::failure::Failure;
 use super::link::health_counts;
 use super::link::operation::block;
-use super::output::{self, counted, or_unknown};
+use super::output::{self, or_unknown};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  lockstep status --url http://node-1:7780,http://node-2:7780")]

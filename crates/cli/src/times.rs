@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::output::counted;
+use api_model::text::counted;
 
 /// Beyond this distance, a date says more than a number of days.
 const RELATIVE_MAX: Duration = Duration::from_secs(30 * 86_400);

@@ -1,11 +1,15 @@
 //! Finds codes by a name that a person has typed.
 
+use std::collections::BTreeMap;
+
+use api_model::text::suggestions;
+
 use crate::Explanation;
 
 /// More suggestions do not fit on two lines.
 const SUGGESTIONS_MAX: usize = 5;
-/// A misspelled name has at least this share of its characters right.
-const SIMILARITY_MIN: f64 = 0.7;
+/// A misspelled name has at most this share of its characters wrong.
+const EDITS_PERCENT_MAX: usize = 30;
 /// A shorter text is a part of too many names.
 const PART_LENGTH_MIN: usize = 3;
 
@@ -21,17 +25,12 @@ pub fn find<'a>(table: &'a [Explanation], name: &str) -> Vec<&'a Explanation> {
 /// Returns the codes that resemble or contain `name`, the nearest first.
 pub fn suggest<'a>(table: &'a [Explanation], name: &str) -> Vec<&'a str> {
     let name = normalize(name);
-    let mut near = Vec::new();
-    for entry in table {
-        let code = normalize(&entry.code);
-        let similarity = strsim::normalized_damerau_levenshtein(&code, &name);
-        if similarity >= SIMILARITY_MIN || (name.len() >= PART_LENGTH_MIN && code.contains(&name)) {
-            near.push((similarity, entry.code.as_str()));
-        }
-    }
-    near.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
-    near.dedup();
-    near.into_iter().take(SUGGESTIONS_MAX).map(|(_, code)| code).collect()
+    let codes = BTreeMap::from_iter(table.iter().map(|entry| (normalize(&entry.code), entry.code.as_str())));
+    let near = suggestions(&name, codes.keys().map(String::as_str), |code, edits| {
+        edits * 100 <= code.len().max(name.len()) * EDITS_PERCENT_MAX
+            || (name.len() >= PART_LENGTH_MIN && code.contains(&name))
+    });
+    near.into_iter().take(SUGGESTIONS_MAX).map(|code| codes[code]).collect()
 }
 
 fn normalize(name: &str) -> String {

@@ -55,13 +55,8 @@ fn named(kept: &[KeptOffset], author: Author) -> Option<String> {
 }
 
 /// Joins the first few items and counts the rest. Returns `None` if there are no items.
-pub fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
-    let named: Vec<String> = items.by_ref().take(MESSAGE_NAMES_MAX).collect();
-    let more = match items.count() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
+pub fn list(items: impl Iterator<Item = String>) -> Option<String> {
+    Some(api_model::text::list(items, MESSAGE_NAMES_MAX)).filter(|text| !text.is_empty())
 }
 
 /// Lists names in quotes.

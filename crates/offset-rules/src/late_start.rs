@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use api_model::text::counted;
 use catalog::MirrorTopic;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use kafka::api::fetch::TopicPartition;
@@ -138,7 +139,7 @@ impl BelowStart {
         list(
             self.by_group()
                 .into_iter()
-                .map(|(group, count)| format!("'{group}' would skip {}", offsets(count))),
+                .map(|(group, count)| format!("'{group}' would skip {}", counted(count, "offset"))),
         )
     }
 
@@ -155,9 +156,9 @@ impl BelowStart {
                 change.kind == KIND && change.mirror.as_ref().is_some_and(|(topic, _)| *topic == mirror.name)
             };
             let other = changes.extract_if(.., is_same).last().and_then(|change| change.observed);
-            let counts = groups
-                .iter()
-                .map(|(group, count)| format!("'{group}' would skip up to {}", offsets(at_most(*count))));
+            let counts = groups.iter().map(|(group, count)| {
+                format!("'{group}' would skip up to {}", counted(at_most(*count), "offset"))
+            });
             let mut detail = explain(&list(counts).unwrap_or_default());
             if let Some(other) = &other {
                 detail = format!("{}; {detail}", other.detail);
@@ -171,10 +172,6 @@ impl BelowStart {
             ));
         }
     }
-}
-
-fn offsets(count: u64) -> String {
-    format!("{count} offset{}", if count == 1 { "" } else { "s" })
 }
 
 /// The numbers come last, because a long text is shortened.

@@ -210,9 +210,9 @@ fn take_versions(bytes: &mut Bytes) -> Result<Versions, HandshakeError> {
 }
 
 fn put_text(bytes: &mut BytesMut, text: &str) {
-    let end = text.floor_char_boundary(TEXT_BYTES_MAX);
-    bytes.put_u16(end as u16);
-    bytes.put_slice(&text.as_bytes()[..end]);
+    let text = phrases::shorten(text, phrases::Length::Bytes(TEXT_BYTES_MAX), "");
+    bytes.put_u16(text.len() as u16);
+    bytes.put_slice(text.as_bytes());
 }
 
 fn take_text(bytes: &mut Bytes) -> Option<String> {

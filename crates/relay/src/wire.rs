@@ -127,10 +127,8 @@ pub async fn send_queued<T: Serialize + Default>(
 
 /// Returns text from the other side in a form that is safe for logs and terminals.
 pub fn bounded_ascii(text: &str) -> String {
-    text.chars()
-        .take(TEXT_CHARS_MAX)
-        .map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' })
-        .collect()
+    let text = phrases::shorten(text, phrases::Length::Chars(TEXT_CHARS_MAX), "");
+    text.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "?")
 }
 
 #[cfg(test)]

@@ -207,9 +207,8 @@ fn explain(response: &Response) -> (i64, String) {
 
 /// Shortens a registry's text, which ends up in the catalog and in logs, and replaces its control characters.
 pub(crate) fn quote(text: &str) -> String {
-    let printable =
-        |character: char| if character.is_control() { char::REPLACEMENT_CHARACTER } else { character };
-    text.chars().take(QUOTE_CHARACTERS_MAX).map(printable).collect()
+    let text = phrases::shorten(text, phrases::Length::Chars(QUOTE_CHARACTERS_MAX), "");
+    text.replace(char::is_control, "\u{fffd}")
 }
 
 /// Turns the expected errors into `None`.

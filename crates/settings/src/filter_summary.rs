@@ -1,6 +1,7 @@
 //! Says in words what the JSON of a link's filters selects, and how it changes.
 
 use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text::{counted, list};
 
 use crate::acl_filters::{self, AclFilters};
 use crate::filters::{Filter, FilterType, Filters};
@@ -77,8 +78,7 @@ fn of_acls(filters: &AclFilters) -> String {
         _ if AclFilters::parse(acl_filters::EXAMPLE).is_ok_and(|all| all == *filters) => {
             "all ACLs".to_owned()
         }
-        1 => "1 filter".to_owned(),
-        count => format!("{count} filters"),
+        count => counted(count, "filter"),
     }
 }
 
@@ -100,12 +100,7 @@ fn of_names(plural: &str, Filters(filters): Filters) -> String {
 }
 
 fn listed(filters: &[Filter]) -> Option<String> {
-    let names = Vec::from_iter(filters.iter().take(MESSAGE_NAMES_MAX).map(Filter::shown)).join(", ");
-    match filters.len() {
-        0 => None,
-        1..=MESSAGE_NAMES_MAX => Some(names),
-        count => Some(format!("{names} and {} more", count - MESSAGE_NAMES_MAX)),
-    }
+    (!filters.is_empty()).then(|| list(filters.iter().map(Filter::shown), MESSAGE_NAMES_MAX))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text::{list, plural};
 use tokio::time::Instant;
 
 /// The time for which the source must receive no records. A producer that is only slow writes again within
@@ -161,13 +162,7 @@ impl CatchUp {
 }
 
 fn format_partitions(partitions: &[u32]) -> String {
-    let names: Vec<String> = partitions.iter().take(MESSAGE_NAMES_MAX).map(u32::to_string).collect();
-    let more = match partitions.len().checked_sub(MESSAGE_NAMES_MAX) {
-        None | Some(0) => String::new(),
-        Some(more) => format!(" and {more} more"),
-    };
-    let word = if partitions.len() == 1 { "partition" } else { "partitions" };
-    format!("{word} {}{more}", names.join(", "))
+    format!("{} {}", plural(partitions.len(), "partition"), list(partitions, MESSAGE_NAMES_MAX))
 }
 
 #[cfg(test)]

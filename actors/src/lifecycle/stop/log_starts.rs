@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text::capped;
 use catalog::MirrorTopic;
 
 /// The time limit of a request for the source's log starts. The source has just responded.
@@ -37,10 +38,7 @@ fn remark(missing: &[Range<i64>]) -> Option<String> {
     let name = |(partition, range): &(usize, &Range<i64>)| {
         format!("partition {partition} offsets {} to {}", range.start, range.end - 1)
     };
-    let mut named: Vec<String> = missing.iter().take(MESSAGE_NAMES_MAX).map(name).collect();
-    if missing.len() > MESSAGE_NAMES_MAX {
-        named.push(format!("{} more partitions", missing.len() - MESSAGE_NAMES_MAX));
-    }
+    let named = capped(missing.iter().map(name), MESSAGE_NAMES_MAX, |more| format!("{more} more partitions"));
     (count > 0).then(|| {
         format!("the source still holds {count} offsets below this topic's log start ({})", named.join(", "))
     })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::limits::EXAMPLES_MAX;
+use api_model::text::{list, plural};
 use catalog::MirrorTopic;
 use data_path::clusters::link_clusters::LinkClusters;
 use kafka::api::producers::{self, ProducerState};
@@ -92,16 +93,10 @@ fn format_producers(mut producers: Vec<ProducerState>, partition: i32, now_ms: i
     }
     producers.retain(|producer| silent_s(producer) < QUIET.as_secs() as i64);
     producers.sort_by_key(|producer| (silent_s(producer), producer.producer_id));
-    let named = producers.iter().take(EXAMPLES_MAX);
-    let named: Vec<String> =
-        named.map(|producer| format!("{} ({} s ago)", producer.producer_id, silent_s(producer))).collect();
-    let more = match producers.len().saturating_sub(EXAMPLES_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    let word = if producers.len() == 1 { "producer id" } else { "producer ids" };
-    (!named.is_empty())
-        .then(|| format!("; recently wrote to partition {partition}: {word} {}{more}", named.join(", ")))
+    let named =
+        producers.iter().map(|producer| format!("{} ({} s ago)", producer.producer_id, silent_s(producer)));
+    let (ids, named) = (plural(producers.len(), "producer id"), list(named, EXAMPLES_MAX));
+    (!producers.is_empty()).then(|| format!("; recently wrote to partition {partition}: {ids} {named}"))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use access_rules::scope::Scopes;
 use access_rules::settings::{AclSettings, AclSyncMode};
 use access_rules::{deny_overlap, own_groups, record};
 use api_model::limits::DETAILED_MAX;
+use api_model::text::capped;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -97,13 +98,8 @@ pub(super) async fn plan_now(
 
 fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
     let mut lines = plan.findings.warnings();
-    let mut add = |all: Vec<String>| {
-        let more = all.len().saturating_sub(DETAILED_MAX);
-        lines.extend(all.into_iter().take(DETAILED_MAX));
-        if more > 0 {
-            lines.push(format!("and {more} more"));
-        }
-    };
+    let mut add =
+        |all: Vec<String>| lines.extend(capped(all, DETAILED_MAX, |more| format!("and {more} more")));
     let deletions: Vec<String> =
         plan.deletions().iter().map(|acl| format!("AclSync would delete {acl}")).collect();
     let denies = plan.creations(Permission::Deny);

@@ -10,6 +10,7 @@ use access_rules::grants::Topics;
 use access_rules::record;
 use access_rules::settings::AclSettings;
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::list;
 use catalog::Catalog;
 use catalog::acls::AclState;
 use data_path::status::waits::Awaits;
@@ -115,11 +116,7 @@ pub(super) async fn wait(
 }
 
 fn named(brokers: &BTreeMap<i32, Instant>) -> String {
-    let ids = Vec::from_iter(brokers.keys().take(SUMMARY_NAMES_MAX).map(|id| format!("broker {id}")));
-    match brokers.len() - ids.len() {
-        0 => ids.join(", "),
-        more => format!("{} and {more} more", ids.join(", ")),
-    }
+    list(brokers.keys().map(|id| format!("broker {id}")), SUMMARY_NAMES_MAX)
 }
 
 /// Narrows the attempt's gate, so that the wait ends if the ACL is withdrawn, or if the operator turns the sync off.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use access_rules::grants::grants_write;
 use access_rules::record::{self, RecordedAcls};
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::capped;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
 use data_path::status::problem::{Problem, ProblemKind};
@@ -62,14 +63,9 @@ impl StopChecks {
                            could not move; grant ALTER on the cluster";
             found.push(Problem::of_link(ProblemKind::NotAuthorized, message));
         }
-        for remark in self.remarks.iter().take(SUMMARY_NAMES_MAX) {
+        let rest = |more| format!("{more} more patterns would stay expanded");
+        for remark in capped(self.remarks.iter().cloned(), SUMMARY_NAMES_MAX, rest) {
             found.push(Problem::of_link(ProblemKind::Remark, remark));
-        }
-        if self.remarks.len() > SUMMARY_NAMES_MAX {
-            found.push(Problem::of_link(
-                ProblemKind::Remark,
-                format!("{} more patterns would stay expanded", self.remarks.len() - SUMMARY_NAMES_MAX),
-            ));
         }
     }
 }

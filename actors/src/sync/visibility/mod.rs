@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::list;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Applied;
@@ -154,11 +155,7 @@ impl List {
 
 pub fn describe(hidden: &[Resource]) -> Option<String> {
     hidden.first()?;
-    let mut named = Vec::from_iter(hidden.iter().take(SUMMARY_NAMES_MAX).map(Resource::to_string)).join(", ");
-    if hidden.len() > SUMMARY_NAMES_MAX {
-        named.push_str(&format!(" and {} more", hidden.len() - SUMMARY_NAMES_MAX));
-    }
-    Some(format!("Lockstep may not describe {named} at the source"))
+    Some(format!("Lockstep may not describe {} at the source", list(hidden, SUMMARY_NAMES_MAX)))
 }
 
 /// Repeats the probe of one list on one node of the link.

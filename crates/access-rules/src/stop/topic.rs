@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api_model::limits::REVIEW_NAMES_MAX;
+use api_model::text::capped;
 use api_model::{Problem, ProblemKind};
 use catalog::acls::{AclBinding, AclState};
 use catalog::risks::RiskChange;
@@ -149,9 +150,7 @@ impl TopicAcls<'_> {
                 .risks
                 .push(BlanketDenies::new(&present, blocking.iter().flatten()).risk(self.mirror, |_| false));
         }
-        let more = remarks.len().saturating_sub(REVIEW_NAMES_MAX);
-        remarks.truncate(REVIEW_NAMES_MAX);
-        remarks.extend((more > 0).then(|| format!("and {more} more ACLs")));
+        let remarks = capped(remarks, REVIEW_NAMES_MAX, |more| format!("and {more} more ACLs"));
         outcome.problems = remarks.into_iter().map(|text| remark(self.mirror, text)).collect();
         outcome.owed = owed(&missing, &destination.refusals);
         outcome
@@ -178,11 +177,7 @@ pub fn remark(mirror: &MirrorTopic, text: String) -> Problem {
 
 /// Formats up to [`REVIEW_NAMES_MAX`] ACLs and a count of the rest.
 pub fn listed(acls: &BTreeSet<Acl>) -> String {
-    let mut named: Vec<String> = acls.iter().take(REVIEW_NAMES_MAX).map(ToString::to_string).collect();
-    if acls.len() > REVIEW_NAMES_MAX {
-        named.push(format!("{} more", acls.len() - REVIEW_NAMES_MAX));
-    }
-    named.join(", ")
+    capped(acls.iter().map(ToString::to_string), REVIEW_NAMES_MAX, |more| format!("{more} more")).join(", ")
 }
 
 impl SetInput<'_> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::{and_more, counted, plural};
 use api_model::{ProblemKind, Risk, RiskSeverity};
 use catalog::risks::{NAMES_MAX, Names, RecordedRisk, RiskKind};
 use catalog::{Catalog, Link, MirrorTopic};
@@ -220,13 +221,11 @@ impl Finding {
 
 fn named(noun: &str, Names { first, count }: &Names) -> Option<String> {
     let listed: Vec<String> = first.iter().take(SUMMARY_NAMES_MAX).map(|name| format!("'{name}'")).collect();
-    match (*count, count.saturating_sub(listed.len() as u64)) {
-        (0, _) => None,
-        _ if listed.is_empty() => Some(format!("{count} {noun}s")),
-        (1, _) => Some(format!("{noun} {}", listed.join(", "))),
-        (_, 0) => Some(format!("{noun}s {}", listed.join(", "))),
-        (_, more) => Some(format!("{noun}s {} and {more} more", listed.join(", "))),
-    }
+    let more = and_more((*count as usize).saturating_sub(listed.len()));
+    (*count > 0).then(|| match listed.is_empty() {
+        true => counted(count, noun),
+        false => format!("{} {}{more}", plural(count, noun), listed.join(", ")),
+    })
 }
 
 /// Merges the findings that differ only in their topics and groups. The most severe come first.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use api_model::ProblemKind::{
     ClientsMoved, MirrorReturns, OtherStandbyAhead, SourceUnavailable, UpstreamRisk,
 };
+use api_model::text::plural;
 use catalog::routes::{Departure, Hop};
 use catalog::stop::StopKind;
 use catalog::{Link, LinkId, MirrorTopic, NodeId};
@@ -136,7 +137,7 @@ pub(super) fn ahead(
     }
     let ahead = by_link.into_values().filter(|(_, difference)| difference.only_there > 0);
     let findings = ahead.map(|(other, Difference { only_there, only_here, topics })| {
-        let offsets = if only_there == 1 { "offset" } else { "offsets" };
+        let offsets = plural(only_there, "offset");
         let mut detail = format!(
             "{} has copied {only_there} {offsets} to {} that '{}' lacks",
             snapshot.visible.link(other),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api_model::ProblemKind::{StepPending, StepRefused};
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::capped;
 use api_model::{UnfinishedStop, text};
 use catalog::unfinished::{Step, Unfinished};
 use catalog::{Catalog, Link, MirrorTopic};
@@ -28,10 +29,8 @@ pub fn row(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Unfin
     } else {
         of_topic(catalog, link, &mirror.name)?
     };
-    let mut refusals: Vec<String> = steps.refusals().take(REFUSALS_MAX).map(str::to_owned).collect();
-    if let more @ 1.. = steps.refusals().count() - refusals.len() {
-        refusals.push(format!("the offsets of {more} more groups were refused"));
-    }
+    let rest = |more| format!("the offsets of {more} more groups were refused");
+    let refusals = capped(steps.refusals().map(str::to_owned), REFUSALS_MAX, rest);
     Some(UnfinishedStop {
         waiting_for: waiting_for(steps),
         refusals,

@@ -278,10 +278,8 @@ impl Catalog {
                 None => format!("topic '{topic}', which the link does not mirror in full"),
             }
         };
-        let mut named: Vec<String> = topics.iter().take(NAMED_TOPICS_MAX).map(describe).collect();
-        if topics.len() > named.len() {
-            named.push(format!("{} more", topics.len() - named.len()));
-        }
+        let named =
+            phrases::capped(topics.iter().map(describe), NAMED_TOPICS_MAX, |more| format!("{more} more"));
         Some(format!("transactions also read or write {}", named.join(", and ")))
     }
 }

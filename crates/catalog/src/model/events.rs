@@ -259,9 +259,5 @@ pub(crate) fn push_transition(history: &mut History, transition: Transition, mir
 
 /// Truncates a message to at most [`MESSAGE_BYTES_MAX`] bytes, at a character boundary.
 pub(crate) fn truncate_message(message: &str) -> Arc<str> {
-    let mut end = message.len().min(MESSAGE_BYTES_MAX);
-    while !message.is_char_boundary(end) {
-        end -= 1;
-    }
-    message[..end].into()
+    phrases::shorten(message, phrases::Length::Bytes(MESSAGE_BYTES_MAX), "").into()
 }

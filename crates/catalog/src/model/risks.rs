@@ -168,10 +168,7 @@ impl ObservedRisk {
 }
 
 pub(crate) fn shorten(text: &str, bytes_max: usize) -> Arc<str> {
-    match text.len() > bytes_max {
-        true => format!("{}…", &text[..text.floor_char_boundary(bytes_max)]).into(),
-        false => text.into(),
-    }
+    phrases::shorten(text, phrases::Length::Bytes(bytes_max), "…").into()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -236,9 +236,7 @@ impl fmt::Display for PlacementPlan {
                 )?;
                 separator = ", ";
             }
-            if moves.len() > NAMED_MAX {
-                write!(f, " and {} more", moves.len() - NAMED_MAX)?;
-            }
+            f.write_str(&phrases::and_more(moves.len().saturating_sub(NAMED_MAX)))?;
             if !moves.is_empty() {
                 separator = "; ";
             }

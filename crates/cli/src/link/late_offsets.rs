@@ -1,12 +1,12 @@
 //! `lockstep link sync-offsets --late`: brings one group forward on promoted topics.
 
-use api_model::text::printable;
+use api_model::text::{counted, printable};
 use api_model::{LateOffsets, LateOutcome, SyncLateGroup};
 
 use crate::Remote;
 use crate::client::{Client, LinkName};
 use crate::failure::Failure;
-use crate::output::{self, counted, print_message};
+use crate::output::{self, print_message};
 
 pub fn run(
     remote: &Remote,

@@ -1,13 +1,14 @@
 //! `lockstep link pause` and `lockstep link resume`.
 
 use api_model::states::MirrorStatus;
+use api_model::text::counted;
 use api_model::{AlterConfigs, CategoryCount, ConfigChange, ConfigOperation};
 use clap::Args;
 
 use super::find;
 use crate::client::{ChangeOptions, Client};
 use crate::failure::Failure;
-use crate::output::{self, counted, print_message};
+use crate::output::{self, print_message};
 use crate::{Remote, Scope};
 
 #[derive(Debug, Args)]

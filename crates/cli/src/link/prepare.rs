@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api_model::limits::MESSAGE_NAMES_MAX;
-use api_model::text::{named, printable, quote};
+use api_model::text::{counted, named, printable, quote};
 use api_model::{PreparationAction, PreparationRow, PreparationState};
 use clap::Args;
 
 use crate::client::{Client, LinkName, Received};
 use crate::failure::Failure;
-use crate::output::{self, counted, or_dash, print_message};
+use crate::output::{self, or_dash, print_message};
 use crate::poll::pause_after;
 use crate::terminal::progress::ProgressBar;
 use crate::{Remote, Scope};

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use api_model::limits::REVIEW_NAMES_MAX;
-use api_model::text::{named, printable};
+use api_model::text::{counted, named, printable};
 use api_model::{RecoverLink, RecoveryPlan, RecoveryRecordRow};
 use clap::Args;
 use settings::filter_summary;
@@ -147,6 +147,6 @@ fn describe(plan: &RecoveryPlan) -> String {
     rows.push(("Last change", last_change(&plan.record)));
     rows.extend(plan.writers.iter().map(|writer| ("Writer", writer.clone())));
     rows.push(("Writers", plan.other_writers.clone()));
-    rows.push(("Failover", format!("It may create {}.", output::counted(plan.acls.len(), "new ACL"))));
+    rows.push(("Failover", format!("It may create {}.", counted(plan.acls.len(), "new ACL"))));
     output::fields(&rows)
 }

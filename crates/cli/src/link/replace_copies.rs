@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use api_model::text::counted;
 use api_model::{ReplaceCopies, ReplacedCopy};
 use clap::Args;
 
@@ -40,7 +41,7 @@ impl Replace {
         output::warn(&plan.warnings);
         let replaceable = plan.copies.iter().filter(|copy| copy.kept_because.is_none());
         let names: Vec<String> = replaceable.map(|copy| copy.mirror_topic_name.clone()).collect();
-        let topics = output::counted(names.len(), "topic");
+        let topics = counted(names.len(), "topic");
         if self.dry_run {
             print_message(&format!("Would replace {topics}."));
         } else if !names.is_empty() {
@@ -78,7 +79,7 @@ fn wait(client: &Client, link: &LinkName, body: &ReplaceCopies, limit: Duration)
         if began.elapsed() >= limit {
             let message = format!(
                 "the wait has ended without a new mirror of {}",
-                output::counted(state.unmirrored.len(), "topic")
+                counted(state.unmirrored.len(), "topic")
             );
             return Err(Failure::new(message).hint(format!(
                 "the replacement continues; run 'lockstep link task list {}' for its errors",

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use api_model::states::GroupOffsetState;
-use api_model::text::{flag, printable};
+use api_model::text::{counted, flag, printable};
 use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup, ResetResult};
 use clap::Args;
 use serde_json::json;
@@ -102,7 +102,7 @@ fn reset_message(group: &str, result: ResetResult) -> String {
         ),
         ResetResult { removed_offsets: removed @ 1.., .. } => format!(
             "Reset group '{group}', and removed {} that the source does not have.",
-            output::counted(removed, "offset")
+            counted(removed, "offset")
         ),
         _ => format!("Reset group '{group}'. Its offsets are synced from the source again."),
     }
@@ -201,7 +201,7 @@ fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
         print_message(&format!(
             "This leaves out {}. For a group that has read on at the source, run 'lockstep link sync-offsets {link} \
              --late GROUP'.",
-            output::counted(count, "promoted topic")
+            counted(count, "promoted topic")
         ));
     }
     let (lasting, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| stays(row));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use api_model::DivergentPartition;
+use api_model::text::counted;
 use clap::Args;
 use serde_json::json;
 
@@ -10,7 +11,7 @@ use super::LinkArgs;
 use crate::Remote;
 use crate::client::{Client, ExportSide, LinkName};
 use crate::failure::Failure;
-use crate::output::{self, counted, print_message};
+use crate::output::{self, print_message};
 use crate::record_export::RecordExport;
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! The lines of `lockstep mirror describe` about records that the source has and the mirror lacks.
 
 use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text::capped;
 use api_model::{DeletedEarlyRow, KeylessRecordsRow};
 
 pub fn deleted_early(rows: &[DeletedEarlyRow]) -> Option<(&'static str, String)> {
@@ -27,10 +28,9 @@ pub fn keyless_records(rows: &[KeylessRecordsRow]) -> Option<(&'static str, Stri
 }
 
 pub(super) fn list<T>(rows: &[T], show: impl Fn(&T) -> String) -> Option<String> {
-    let mut named: Vec<String> = rows.iter().take(MESSAGE_NAMES_MAX).map(show).collect();
-    if rows.len() > MESSAGE_NAMES_MAX {
-        named.push(format!("and some in {} more partitions", rows.len() - MESSAGE_NAMES_MAX));
-    }
+    let named = capped(rows.iter().map(show), MESSAGE_NAMES_MAX, |more| {
+        format!("and some in {more} more partitions")
+    });
     (!named.is_empty()).then(|| named.join(", "))
 }
 

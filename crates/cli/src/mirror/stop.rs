@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api_model::limits::REVIEW_NAMES_MAX;
+use api_model::text::{counted, list};
 use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel, StopResult};
 use clap::Args;
 
@@ -173,7 +174,7 @@ pub fn finish(
         (false, false) => "has started",
         (false, true) => "has finished",
     };
-    print_message(&format!("The {noun} of {} {state}.", output::counted(total, "mirror topic")));
+    print_message(&format!("The {noun} of {} {state}.", counted(total, "mirror topic")));
     Ok(())
 }
 
@@ -253,12 +254,7 @@ fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, Topi
 
 /// Joins the first `REVIEW_NAMES_MAX` items and appends the number of the remaining ones.
 pub fn abbreviated_list(descriptions: &[String]) -> String {
-    let named: Vec<&str> = descriptions.iter().take(REVIEW_NAMES_MAX).map(String::as_str).collect();
-    let more = match descriptions.len().checked_sub(REVIEW_NAMES_MAX) {
-        None | Some(0) => String::new(),
-        Some(more) => format!(" and {more} more"),
-    };
-    format!("{}{more}", named.join(", "))
+    list(descriptions, REVIEW_NAMES_MAX)
 }
 
 /// Describes which records a STOPPED topic has, and any problems that occurred during its stop.

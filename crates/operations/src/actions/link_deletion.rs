@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::limits::REVIEW_NAMES_MAX;
+use api_model::text::list;
 use api_model::{LinkRow, Resource};
 use assessment::protection::{RESTART_ADVICE, is_stop_final};
 use catalog::write_blocks::BlockState;
@@ -251,19 +252,14 @@ fn current_link<'a>(catalog: &'a Catalog, link: &Link) -> ApiResult<&'a Arc<Link
 
 fn still_stopping(link: &Link, limit: Duration) -> ApiError {
     let describe = |mirror: &MirrorTopic| format!("'{}' ({})", mirror.name, mirror.display_status());
-    let named: Vec<String> = unstopped_mirrors(link).take(REVIEW_NAMES_MAX).map(describe).collect();
-    let more = match unstopped_mirrors(link).count().saturating_sub(REVIEW_NAMES_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
+    let named = list(unstopped_mirrors(link).map(describe), REVIEW_NAMES_MAX);
     ApiError::still_stopping(format!(
-        "link '{}' was not deleted: these mirror topics did not stop within {} s: {}{more}. They \
+        "link '{}' was not deleted: these mirror topics did not stop within {} s: {named}. They \
          continue to stop in the background. Repeat the request to wait for them and delete the link. \
          Run 'lockstep mirror describe' to see what each one is waiting for. If the destination is \
          permanently lost, delete the link with --abandon-mirrors",
         link.name,
-        limit.as_secs(),
-        named.join(", ")
+        limit.as_secs()
     ))
 }
 

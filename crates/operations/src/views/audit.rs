@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use api_model::EventRow;
 use api_model::states::EventKind;
+use api_model::text::{and_more, counted};
 use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
 use settings::link_keys::SPELLING_PREFIX;
@@ -77,7 +78,7 @@ const FORMATTABLE_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 /// Adds the description of `count` refused attempts to `row`.
 pub(crate) fn with_refusal(row: EventRow, request: Option<&RefusedRequest>, count: u64) -> EventRow {
-    let attempts = if count == 1 { "1 attempt".to_owned() } else { format!("{count} attempts") };
+    let attempts = counted(count, "attempt");
     let message = match request {
         Some(RefusedRequest { method, path, status, peer }) => {
             let peer = peer.as_deref().unwrap_or("an unknown address");
@@ -97,7 +98,7 @@ fn with_configs(row: EventRow, configs: &ConfigNames) -> EventRow {
     let settings = configs.names.iter().map(|name| name.trim_start_matches(SPELLING_PREFIX));
     let settings: BTreeSet<&str> = settings.collect();
     let names: Vec<String> = settings.iter().map(|name| name.escape_debug().to_string()).collect();
-    let more = if configs.more == 0 { String::new() } else { format!(" and {} more", configs.more) };
+    let more = and_more(configs.more as usize);
     let changed_configs = settings.iter().map(ToString::to_string).collect();
     with_message(EventRow { changed_configs, ..row }, format!("configs {}{more}", names.join(", ")))
 }

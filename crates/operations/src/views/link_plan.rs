@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use actors::lifecycle::auto_create::preview::{Preview, Reasons};
 use actors::lifecycle::preflight::MirrorPlan;
+use api_model::text::counted;
 use api_model::{LinkPlan, PlannedMirror, TopicsWithReason, text};
 use kafka::api::fetch::TopicPartition;
 
@@ -55,8 +56,7 @@ fn groups(reasons: &Reasons) -> Vec<TopicsWithReason> {
 }
 
 fn total(mirrored: &[PlannedMirror], preview: &Preview) -> String {
-    let noun = if mirrored.len() == 1 { "topic" } else { "topics" };
-    let mut total = format!("The plan has {} {noun} to mirror", mirrored.len());
+    let mut total = format!("The plan has {} to mirror", counted(mirrored.len(), "topic"));
     for (reasons, state) in [
         (&preview.skipped, "skipped"),
         (&preview.conflicts, "in conflict"),

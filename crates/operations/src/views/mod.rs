@@ -31,6 +31,7 @@ use access_rules::settings::AclSettings;
 use api_model::states::{
     self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
 };
+use api_model::text::capped;
 use api_model::{
     CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
     Problem, Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
@@ -99,11 +100,7 @@ pub fn task(name: &str, link: &Link, observed: Option<&ObservedLink>) -> TaskRow
 
 /// Returns at most [`LIST_ITEMS_MAX`] items, followed by a summary item if more were omitted.
 pub fn truncate_list<T>(all: impl Iterator<Item = T>, left_out: impl Fn(usize) -> T) -> Vec<T> {
-    let mut all = all;
-    let mut items: Vec<T> = all.by_ref().take(LIST_ITEMS_MAX).collect();
-    let more = all.count();
-    items.extend((more > 0).then(|| left_out(more)));
-    items
+    capped(all, LIST_ITEMS_MAX, left_out)
 }
 
 const TOPIC_CONFIGS_SYNC: &str = actors::sync::topic_configs::TASK;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use api_model::text::suggestions;
 use kafka::text::{check_from, decode};
 use settings::file::{invisible_space_hint, read_bytes};
 use toml::de::{DeTable, DeValue};
@@ -110,9 +111,8 @@ fn unknown_key(key: &str, is_section: bool, known: &[&str]) -> String {
 fn nearest<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
     let key = key.to_ascii_lowercase().replace(['-', '.'], "_");
     let key = key.trim_start_matches('_').trim_start_matches("lockstep_");
-    let distances = known.iter().map(|name| (strsim::damerau_levenshtein(key, name), *name));
-    let (distance, name) = distances.min()?;
-    (distance <= SUGGESTION_DISTANCE_MAX && distance * 2 < name.len()).then_some(name)
+    let is_near = |name: &str, edits| edits <= SUGGESTION_DISTANCE_MAX && edits * 2 < name.len();
+    suggestions(key, known.iter().copied(), is_near).first().copied()
 }
 
 #[cfg(test)]

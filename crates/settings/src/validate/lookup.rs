@@ -1,5 +1,7 @@
 //! Decides what the name of a config key means to Lockstep.
 
+use api_model::text::suggestions;
+
 use super::providers;
 use crate::cluster_keys::{self, CLIENT_KEYS, REGISTRY_KEYS};
 use crate::key::Key;
@@ -126,6 +128,5 @@ fn nearest(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'st
         return None;
     }
     let name = name.to_ascii_lowercase().replace(['_', '-'], ".");
-    let (edits, nearest) = known.map(|known| (strsim::osa_distance(&name, known), known)).min()?;
-    (edits <= (name.len() / 5).min(NEAR_EDITS_MAX)).then_some(nearest)
+    suggestions(&name, known, |_, edits| edits <= (name.len() / 5).min(NEAR_EDITS_MAX)).first().copied()
 }

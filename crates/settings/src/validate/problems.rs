@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use api_model::error::InvalidRequest;
+use api_model::text::{Length, shorten};
 
 /// Longer names are cut in messages.
 const NAME_CHARS_MAX: usize = 128;
@@ -26,7 +27,7 @@ pub fn is_quoted(value: &str) -> bool {
 
 /// Returns one line of an error or a warning. The CLI finds a line's place in a file by the leading `NAME: `.
 pub fn line(name: &str, message: impl Display) -> String {
-    let name: String = name.chars().take(NAME_CHARS_MAX).collect();
+    let name = shorten(name, Length::Chars(NAME_CHARS_MAX), "");
     format!("{name}: {message}").replace(char::is_control, " ")
 }
 

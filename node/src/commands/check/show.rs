@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use api_model::limits::{EXAMPLES_MAX, SUMMARY_NAMES_MAX};
 use api_model::states::CapabilityState;
-use api_model::text::{self, quote};
+use api_model::text::{self, counted, quote};
 use api_model::{AclGrant, Finding, LinkPlan, Severity};
-use cli::output::counted;
 use cli::{Failure, doctor};
 use operations::doctor::survey::{ASSUMED_BYTES_PER_SECOND, Obstacle, Survey, SurveyedCluster, Volume};
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE, SCHEMA_SYNC_ENABLE};

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use api_model::OperationState;
+use api_model::text::counted;
 
 use super::export::{Counted, save_and_start};
 use super::{Invocation, print};
 use crate::client::{ExportSide, LinkOperation};
 use crate::failure::Failure;
-use crate::output::{self, counted, print_message};
+use crate::output::{self, print_message};
 use crate::record_export::RecordExport;
 
 const NEEDS_CONSENT: &str = "Pass --export DIR to save those records first, or --discard to lose them.";

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use api_model::LinkOperationRow;
+use api_model::text::counted;
 use clap::Args;
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::output::counted;
 
 #[derive(Debug, Default, Args)]
 pub struct EndsFile {

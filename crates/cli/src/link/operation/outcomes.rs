@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::limits::{MESSAGE_NAMES_MAX, REVIEW_NAMES_MAX};
+use api_model::text::{counted, list};
 use api_model::{LinkOperationRow, OperationState, OutcomeGroup, TopicOutcome};
-
-use crate::output::counted;
 
 /// A refusal shows this many different reasons, which fit on one screen.
 const REASONS_MAX: usize = 4;
@@ -67,10 +66,7 @@ fn line(row: &LinkOperationRow, group: &OutcomeGroup, is_verbose: bool) -> Strin
     } else {
         MESSAGE_NAMES_MAX
     };
-    let names = match topics.split_at(names_max.min(topics.len())) {
-        (all, []) => all.join(", "),
-        (first, rest) => format!("{} and {} more", first.join(", "), rest.len()),
-    };
+    let names = list(topics, names_max);
     let subject = format!("{} ({names})", counted(topics.len(), "topic"));
     match outcome {
         Conflict if is_plan => format!("{subject} would conflict: {message}"),

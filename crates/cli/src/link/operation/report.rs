@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api_model::text::printable;
+use api_model::text::{counted, printable};
 use api_model::{LinkOperationRow, Loss, OperationKind, OperationState, OperationSummary, TopicOutcome};
 
 use super::outcomes;
 use crate::client::LinkOperation;
 use crate::failure::Failure;
 use crate::mirror::stop::abbreviated_list;
-use crate::output::counted;
 use crate::{protection, times};
 
 /// The lines of one command. A notice that the plan and the result share appears once.

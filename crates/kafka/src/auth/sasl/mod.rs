@@ -217,5 +217,5 @@ struct Response {
 
 /// Truncates a broker's message and replaces its control characters.
 fn shorten(message: &str) -> String {
-    message.chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    phrases::shorten(message, phrases::Length::Chars(MESSAGE_CHARS_MAX), "").replace(char::is_control, " ")
 }

@@ -113,12 +113,8 @@ fn is_majority(agreeing: &BTreeSet<i32>, of: &BTreeSet<i32>) -> bool {
 
 /// Returns "broker 2" or "brokers 2, 3".
 pub(super) fn format_brokers<'a>(ids: impl Iterator<Item = &'a i32>) -> String {
-    let ids: Vec<String> = ids.map(i32::to_string).collect();
-    match ids.len() {
-        1 => format!("broker {}", ids[0]),
-        0..=NAMED_MAX => format!("brokers {}", ids.join(", ")),
-        count => format!("brokers {} and {} more", ids[..NAMED_MAX].join(", "), count - NAMED_MAX),
-    }
+    let ids = Vec::from_iter(ids);
+    format!("{} {}", phrases::plural(ids.len(), "broker"), phrases::list(&ids, NAMED_MAX))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_model::text::{Length, shorten};
 use catalog::audit::{REFUSALS_PER_COMMAND_MAX, RefusedAttempts, RefusedRequest};
 
 use super::Refusal;
@@ -90,17 +91,10 @@ fn describe(refusal: &Refusal) -> RefusedRequest {
 
 /// Returns at most `bytes_max` bytes of visible ASCII characters. Other bytes are percent-encoded.
 fn percent_encoded(text: &str, bytes_max: usize) -> Arc<str> {
-    let mut shown = String::new();
-    for byte in text.bytes() {
-        match byte.is_ascii_graphic() {
-            true => shown.push(char::from(byte)),
-            false => shown.push_str(&format!("%{byte:02X}")),
-        }
-        if shown.len() > bytes_max {
-            shown.truncate(bytes_max - ELLIPSIS.len());
-            shown.push_str(ELLIPSIS);
-            break;
-        }
-    }
-    shown.into()
+    let encode = |byte: u8| match byte.is_ascii_graphic() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    let shown: String = text.bytes().take(bytes_max).map(encode).collect();
+    shorten(&shown, Length::Bytes(bytes_max - ELLIPSIS.len()), ELLIPSIS).into()
 }

@@ -7,13 +7,14 @@ use access_rules::meaning::needs::covered;
 use access_rules::{read_only, staging};
 use api_model::Finding;
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::counted;
 use codes::doctor::{Check, Diagnosis, MissingPermission};
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
 
-use super::{count, or_ok};
+use super::or_ok;
 use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::doctor::grants::{self, Coverage};
 use crate::needs::{Grants, Necessity, Reason, verdict};
@@ -106,7 +107,7 @@ fn unreported(cluster: &ClusterFacts, needs: &Grants) -> Option<Finding> {
     Some(Check::Permissions.not_checked(format!(
         "{} did not report {}, such as {operation} on {}",
         cluster.label(),
-        count(unknown.len(), "permission"),
+        counted(unknown.len(), "permission"),
         describe(&[resource])
     )))
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use api_model::Finding;
-use api_model::text::quote;
+use api_model::text::{counted, quote};
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 use codes::doctor::{Check, Diagnosis};
 use data_path::clusters::capabilities::weaker_guarantees;
 use runtime::address::Address;
 
-use super::{count, named, or_ok, relays};
+use super::{named, or_ok, relays};
 use crate::actions::rebuilt_cluster;
 use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::doctor::reach::{Cause, Problem};
@@ -65,7 +65,7 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
     }
     if !passed.is_empty() {
         let message =
-            format!("{} can log in to {label} ({})", named("node", passed), count(brokers, "broker"));
+            format!("{} can log in to {label} ({})", named("node", passed), counted(brokers, "broker"));
         findings.push(Check::Connection.passed(message));
     }
     findings.extend(fetches(cluster));
@@ -117,7 +117,7 @@ pub fn link_limit(cluster: &Cluster, links: usize) -> Vec<Finding> {
     let command =
         shell::lockstep("cluster update", &cluster.name, &flag("config", &format!("{key}={}", links + 1)));
     let message =
-        format!("the cluster is the destination of {}, and {key} allows no more", count(links, "link"));
+        format!("the cluster is the destination of {}, and {key} allows no more", counted(links, "link"));
     vec![Diagnosis::LinkLimitReached.finding(message).with_commands([command])]
 }
 

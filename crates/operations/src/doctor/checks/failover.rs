@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use access_rules::settings::AclSettings;
 use actors::sync::group_offsets::comparison::OffsetState;
+use api_model::text::counted;
 use api_model::{FailoverForecast, Finding, Protection, Readiness};
 use assessment::protection::Assessment;
 use catalog::MirrorTopic;
 use codes::doctor::Diagnosis;
 use offset_rules::settings::OffsetSettings;
 
-use super::{clients, count, mirrors, named, syncs};
+use super::{clients, mirrors, named, syncs};
 use crate::doctor::facts::{LinkFacts, Scope};
 use crate::needs::Necessity;
 
@@ -165,7 +166,7 @@ fn remarks(scope: &Scope<'_>, facts: &LinkFacts, protection: &Protection) -> Vec
             if !groups.is_empty() {
                 found.push(format!(
                     "{} would continue from other offsets than at the source",
-                    count(groups.len(), "group")
+                    counted(groups.len(), "group")
                 ));
             }
         }

@@ -6,6 +6,7 @@ use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::states::{Health, MirrorStatus};
+use api_model::text::counted;
 use api_model::{Finding, MirrorRow, ProblemKind, Subject};
 use assessment::protection::{BEHIND_FROM_MS, is_stop_final};
 use assessment::snapshot::ObservedLink;
@@ -15,7 +16,7 @@ use data_path::config::auto_create::{describe_owner, parallel_mirror};
 use kafka::PartitionMetadata;
 use settings::filters::Filters;
 
-use super::{count, named, or_ok};
+use super::{named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::shell::flag;
 
@@ -159,7 +160,7 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     if !facts.source.is_reached || !facts.destination.is_reached {
         return findings;
     }
-    or_ok(findings, Check::Mirrors, format!("nothing holds back {}", count(facts.mirrors.len(), "mirror")))
+    or_ok(findings, Check::Mirrors, format!("nothing holds back {}", counted(facts.mirrors.len(), "mirror")))
 }
 
 fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows: &[&MirrorRow]) -> Finding {
@@ -259,7 +260,8 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         .filter(|mirror| !is_stop_final(mirror) && missing_partitions(facts, mirror) > 0)
         .collect();
     if !short.is_empty() {
-        let missing = count(short.iter().map(|mirror| missing_partitions(facts, mirror)).sum(), "partition");
+        let missing =
+            counted(short.iter().map(|mirror| missing_partitions(facts, mirror)).sum(), "partition");
         let message = format!(
             "the source has {missing} more than {}",
             named("mirror", short.iter().map(|mirror| &mirror.name))
@@ -304,7 +306,7 @@ fn too_few_for_nodes(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     };
     let finding = |row: &MirrorRow| {
         let name = &row.mirror_topic_name;
-        let partitions = count(row.num_partitions as usize, "partition");
+        let partitions = counted(row.num_partitions as usize, "partition");
         let flags = format!(" --alter{} --partitions {nodes}", flag("topic", &row.source_topic_name));
         let message = format!(
             "mirror '{name}' is over a minute behind, and with {partitions} it cannot use all {nodes} nodes"

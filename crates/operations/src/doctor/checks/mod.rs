@@ -18,6 +18,7 @@ use std::cmp::Reverse;
 use std::fmt::Display;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::counted;
 use api_model::{AclGrant, DoctorReport, Finding, Split, text};
 use assessment::protection::Facts;
 use catalog::stop::StopKind;
@@ -163,7 +164,7 @@ fn ordered(checks: impl IntoIterator<Item = Vec<Finding>>) -> Vec<Finding> {
         all.extend(findings);
         all.extend(
             rest.first()
-                .map(|worst| doctor::left_out(worst, format!("and {}", count(rest.len(), "more finding")))),
+                .map(|worst| doctor::left_out(worst, format!("and {}", counted(rest.len(), "more finding")))),
         );
     }
     all.sort_by_key(|finding| Reverse(finding.severity));
@@ -173,10 +174,6 @@ fn ordered(checks: impl IntoIterator<Item = Vec<Finding>>) -> Vec<Finding> {
 /// Returns the findings, or one that says that the check passed.
 fn or_ok(findings: Vec<Finding>, check: Check, message: impl Into<String>) -> Vec<Finding> {
     if findings.is_empty() { vec![check.passed(message)] } else { findings }
-}
-
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns text such as `topics 'a', 'b' and 7 more`.

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::Finding;
+use api_model::text::counted;
 use assessment::snapshot::node_name;
 use catalog::{Catalog, MirrorTopic, NodeState};
 use codes::doctor::{Check, Diagnosis};
 
-use super::{count, named};
+use super::named;
 use crate::doctor::facts::{ClusterFacts, LinkFacts, RECEIVE_BUFFER, SEND_BUFFER};
 use crate::shell;
 
@@ -103,12 +104,12 @@ pub fn destination_distance<'a>(
     let per_second = (1_000.0 / ROUND_TRIPS_PER_TRANSACTION / ms as f64).round().max(1.0) as usize;
     let effect = format!(
         "{distance}, which limits a partition there to about {} a second",
-        count(per_second, "transaction")
+        counted(per_second, "transaction")
     );
     let mut findings = vec![match slowed.count() {
         0 => Check::Network.passed(format!("{effect}; no partition with gaps runs there")),
         slowed => Diagnosis::DestinationDistant
-            .finding(format!("{effect}; this concerns {} with gaps", count(slowed, "partition"))),
+            .finding(format!("{effect}; this concerns {} with gaps", counted(slowed, "partition"))),
     }];
     if let Some(&bytes) =
         destination.broker_configs.get(RECEIVE_BUFFER).filter(|bytes| !is_enough(**bytes, ms))

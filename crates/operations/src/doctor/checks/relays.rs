@@ -1,9 +1,10 @@
 //! Checks the relay through which the nodes reach a cluster.
 
+use api_model::text::counted;
 use api_model::{Finding, RelayRow, RelayState};
 use codes::doctor::{Check, Diagnosis};
 
-use super::{count, named};
+use super::named;
 use crate::doctor::facts::ClusterFacts;
 use crate::shell::{self, flag};
 
@@ -45,7 +46,7 @@ fn redundancy(cluster: &ClusterFacts, relay: &RelayRow, subject: &str) -> Findin
         nodes().filter(|node| nodes().filter(|other| other == node).count() == 1).collect();
     with_one.sort_unstable();
     if with_one.is_empty() {
-        let copies = count(relay.processes.len(), "running instance");
+        let copies = counted(relay.processes.len(), "running instance");
         return Check::Relay.passed(format!("{subject} has {copies}, and every responding node has several"));
     }
     let message = format!("only one process of {subject} is connected to {}", named("node", with_one));

@@ -1,12 +1,12 @@
 //! Checks a link's schema registries, and explains the conflicts between them.
 
 use api_model::Finding;
+use api_model::text::counted;
 use assessment::schema_rows;
 use catalog::schemas::{SchemaConflict, SchemaPhase};
 use codes::doctor::{Check, Diagnosis};
 use settings::link_keys::{SCHEMA_SUBJECT_FILTERS, SCHEMA_SYNC_ENABLE};
 
-use super::count;
 use crate::doctor::facts::{LinkFacts, Scope};
 use crate::registries::RegistryProbe;
 
@@ -32,7 +32,7 @@ pub fn registries(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             .finding(format!("{SCHEMA_SUBJECT_FILTERS} selects no subject of the source"))
             .with_commands([scope.link_command("configuration list", "")]),
         Ok(subjects) => {
-            Check::Schemas.passed(format!("the source's registry has {}", count(*subjects, "subject")))
+            Check::Schemas.passed(format!("the source's registry has {}", counted(*subjects, "subject")))
         }
     };
     let destination = match destination {

@@ -8,6 +8,7 @@ use access_rules::settings::AclSettings;
 use actors::sync::group_offsets::comparison::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::{acls, problems};
 use api_model::Finding;
+use api_model::text::counted;
 use codes::doctor::{Check, Diagnosis};
 use kafka::api::acls::{Operation, ResourceType};
 use kafka::authorizer::Resource;
@@ -15,7 +16,7 @@ use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 
-use super::{count, named, or_ok};
+use super::{named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::shell::flag;
 
@@ -85,7 +86,7 @@ fn selection(key: &str, noun: &str, every: String, selected: Option<usize>) -> F
         Some(0) => Diagnosis::NothingSelected { noun }
             .finding(format!("{key} selects no {noun} that Lockstep can see at the source"))
             .with_commands([every]),
-        Some(number) => Check::Filters.passed(format!("{key} selects {}", count(number, noun))),
+        Some(number) => Check::Filters.passed(format!("{key} selects {}", counted(number, noun))),
     }
 }
 
@@ -150,7 +151,7 @@ pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     if report.groups == 0 {
         return findings;
     }
-    or_ok(findings, Check::Groups, format!("the offsets of {} are in step", count(report.groups, "group")))
+    or_ok(findings, Check::Groups, format!("the offsets of {} are in step", counted(report.groups, "group")))
 }
 
 pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {

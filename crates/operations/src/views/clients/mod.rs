@@ -8,6 +8,7 @@ pub mod topic_configs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text::capped;
 use api_model::{ClientComparison, ClientDifference, ClientDifferenceKind as Kind};
 
 /// The number of commands in a plan's warning.
@@ -88,14 +89,6 @@ fn listed(texts: impl ExactSizeIterator<Item = String>, separator: &str) -> Stri
     listed_up_to(SUMMARY_NAMES_MAX, texts, separator)
 }
 
-fn listed_up_to(
-    named_max: usize,
-    mut texts: impl ExactSizeIterator<Item = String>,
-    separator: &str,
-) -> String {
-    let named = texts.by_ref().take(named_max).collect::<Vec<_>>().join(separator);
-    match texts.len() {
-        0 => named,
-        more => format!("{named}{separator}and {more} more"),
-    }
+fn listed_up_to(named_max: usize, texts: impl Iterator<Item = String>, separator: &str) -> String {
+    capped(texts, named_max, |more| format!("and {more} more")).join(separator)
 }

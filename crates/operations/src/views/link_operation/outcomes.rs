@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api_model::text::counted;
 use api_model::{OutcomeGroup, TopicOutcome};
 use catalog::Link;
 use catalog::link_operation::{OperationKind, TopicFailback};
@@ -89,8 +90,7 @@ impl Outcomes {
         let parts = parts.join(", ");
         match counts.values().sum::<u64>() {
             0 => "no topic".to_owned(),
-            1 => format!("1 topic: {parts}"),
-            all => format!("{all} topics: {parts}"),
+            all => format!("{}: {parts}", counted(all, "topic")),
         }
     }
 

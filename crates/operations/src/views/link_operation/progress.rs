@@ -1,6 +1,7 @@
 //! The progress and the result of an operation that has started.
 
 use actors::lifecycle::link_operation::{BLOCK_TASK, TASK};
+use api_model::text::plural;
 use api_model::{
     LinkOperationRow, OperationState, OperationSummary, Protection, ProtectionLevel, TopicOutcome,
 };
@@ -98,7 +99,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     total.extend(cut.map(|cut| format!(" The result is {}.", cut.verdict())));
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
-        let offsets = if deleted == 1 { "offset" } else { "offsets" };
+        let offsets = plural(deleted, "offset");
         total.push_str(&format!(" It deleted {deleted} {offsets} that only '{overwritten}' held."));
     }
     let has_last_contact = assessed.as_ref().is_some_and(|assessed| assessed.loss.last_known_at.is_some());
