@@ -6,7 +6,6 @@
 //! - `protection` finds the records that a failover would lose, and the risks beside them.
 //! - `snapshot` defines the status messages of the nodes, and merges the responses.
 //! - `measures` sums up compact figures of partitions.
-//! - `released_text` reads and writes the facts that released nodes know only as text.
 //! - `registries` compares the two schema registries of a link.
 //! - `schema_rows` shows the catalog's record of a schema sync.
 //! - `wording` formats times and lists.
@@ -20,7 +19,6 @@ pub mod health;
 pub mod measures;
 pub mod protection;
 pub mod registries;
-pub mod released_text;
 pub mod schema_rows;
 pub mod snapshot;
 pub mod wording;

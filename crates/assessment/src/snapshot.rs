@@ -17,7 +17,6 @@ use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
 
 use super::measures::{FleetMeasures, NodeMeasures};
-use super::released_text;
 
 /// A request for a node's status. An empty request only checks that the node responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,8 +90,8 @@ pub struct ObservedLink {
     /// The tasks that have completed a round. Only a snapshot has them.
     #[serde(skip)]
     pub reported_tasks: BTreeSet<String>,
-    /// The errors by task and subject. Its keys say which tasks have completed a round, also to 0.4.0. A snapshot has
-    /// only `problems`.
+    /// The keys are the tasks that have completed a round. A node of 0.5.0 also reads whether a value is empty, so a
+    /// task with errors has one blank row. A snapshot has `reported_tasks` instead.
     #[serde(default)]
     pub tasks: BTreeMap<String, BTreeMap<String, ErrorRow>>,
     /// The findings of the offset sync.
@@ -214,7 +213,7 @@ impl StatusResponse {
         for (id, observed) in &mut self.links {
             let manager = catalog.links.get(&*id).and_then(|link| link.manager.assignment.as_ref());
             if manager.is_some_and(|manager| manager.node != node) {
-                observed.tasks.retain(|_, errors| !errors.is_empty());
+                observed.tasks.retain(|_, rows| !rows.is_empty());
             }
         }
     }
@@ -240,9 +239,10 @@ impl From<LinkView> for ObservedLink {
 }
 
 impl ObservedLink {
-    /// Adds a task to a response, both typed and as 0.4.0 reads it.
+    /// Adds a task that has completed a round to a response.
     pub fn set_task(&mut self, name: &str, problems: Vec<Problem>) {
-        self.tasks.insert(name.to_owned(), released_text::task_rows(&problems));
+        let row = problems.iter().any(Problem::is_error).then(Default::default);
+        self.tasks.insert(name.to_owned(), row.into_iter().collect());
         self.problems.insert(name.to_owned(), problems);
     }
 

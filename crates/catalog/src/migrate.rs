@@ -11,11 +11,8 @@ use crate::audit::Change;
 use crate::events::{EventKind, LinkChange, LinkName, TransitionCause};
 use crate::following::{Following, differences, keys};
 use crate::homes::WayBack;
-use crate::stop::StopKind;
+use crate::stop::{RECORDED_ACLS, StopKind};
 use crate::{Catalog, Feature, Link, LinkId, MirrorTopic};
-
-/// The start of the remark in which a failover gives the age of its ACLs, in seconds.
-const RECORDED_ACLS: &str = "ACLs were written from the catalog's record";
 
 impl Catalog {
     /// Returns the guesses while the fleet is at the level of version 0.5.0.

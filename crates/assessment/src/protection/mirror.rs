@@ -4,7 +4,7 @@ use api_model::LeftOutConfig;
 use api_model::ProblemKind::{self, *};
 use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
-use catalog::stop::{Stop, StopKind, total_lost};
+use catalog::stop::{RemarkSubject, Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
 use data_path::config::topic::{is_compacted, overrides};
@@ -15,7 +15,6 @@ use settings::start_offset::StartOffsetSpec;
 use super::checks::{self, Outcome};
 use super::finding::Finding;
 use super::{BEHIND_FROM_MS, Facts, applications, causes, completed_stop, cut, loss, transactions};
-use crate::released_text;
 use crate::snapshot::{FleetSnapshot, LinkEnd};
 use crate::wording::format_partition_list;
 
@@ -118,8 +117,10 @@ pub(super) fn failure(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapsho
         ));
     }
     let reports = snapshot.mirrors.get(&link.key(&mirror.name))?;
-    let mut rows = reports.values().flat_map(|report| &report.partitions);
-    let is_missing = link.is_mirroring(mirror) && rows.any(|row| released_text::has_error(row, MISSING));
+    let rows = reports.values().flat_map(|report| &report.partitions);
+    // While a parked partition retries, only its reason names the error.
+    let mut errors = rows.filter_map(|row| row.error.as_ref().or(row.health_reason.as_ref()));
+    let is_missing = link.is_mirroring(mirror) && errors.any(|text| text.starts_with(MISSING.name()));
     is_missing.then(|| {
         let mut detail = "the source does not have the topic, so it may have been deleted".to_owned();
         if mirror.ordering.holds_offsets() {
@@ -175,17 +176,15 @@ fn remark_kind(mirror: &MirrorTopic, stop: &Stop, remark: &str) -> ProblemKind {
     // An older version neither checks a mirror's layout nor records whether a problem concerns the records.
     let hides_loss = mirror.risks.contains_key(&RiskKind::StopProblem) || mirror.facts.destination.is_none();
     // Every failover uses the recorded ACLs, and it uses the recorded configs if its source does not respond.
-    let is_routine = match released_text::is_about_recorded_acls(remark) {
-        true => {
-            let as_of_ms = match mirror.acls_as_of_ms {
-                Some(as_of_ms) => (as_of_ms > 0).then_some(as_of_ms),
-                None => released_text::acls_as_of_ms(stop, remark),
-            };
-            as_of_ms.is_some_and(|as_of_ms| !has_stale_acls(mirror, stop, as_of_ms))
+    let subject = RemarkSubject::of(remark);
+    let is_routine = match subject {
+        Some(RemarkSubject::RecordedAcls) => {
+            mirror.acls_as_of_ms.is_some_and(|as_of_ms| as_of_ms > 0 && !has_stale_acls(mirror, stop, as_of_ms))
         }
-        false => released_text::is_about_recorded_configs(remark) && total_lost(&stop.ends).is_none(),
+        Some(RemarkSubject::RecordedConfigs) => total_lost(&stop.ends).is_none(),
+        Some(RemarkSubject::ShareGroups) | None => false,
     };
-    if released_text::is_about_share_groups(remark) {
+    if subject == Some(RemarkSubject::ShareGroups) {
         ShareGroupsNotSynced
     } else if stop.kind == StopKind::FailOver && is_routine {
         StopNote

@@ -17,7 +17,6 @@ use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENA
 use super::checks::Outcome;
 use super::finding::Finding;
 use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final};
-use crate::released_text;
 use crate::wording::rfc3339;
 use crate::{registries, schema_rows};
 
@@ -180,7 +179,7 @@ fn omitted_contexts(link: &Link) -> Option<Finding> {
 }
 
 fn few_ids(link: &Link) -> Option<Finding> {
-    let remark = released_text::few_schema_ids(link.schemas.report.as_ref()?)?;
+    let remark = link.schemas.report.as_ref()?.few_ids()?;
     Some(Finding::new(SchemasNotSynced, format!("on link '{}', {remark}", link.name)))
 }
 

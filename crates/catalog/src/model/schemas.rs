@@ -142,6 +142,11 @@ pub enum SchemaStep {
 }
 
 impl SchemaReport {
+    /// Returns the remark which says that the destination's registry has few ids left.
+    pub fn few_ids(&self) -> Option<&String> {
+        self.remarks.iter().find(|remark| remark.starts_with(FEW_IDS_LEFT))
+    }
+
     /// Adds the report of a further context.
     pub fn add_context(&mut self, context: &str, other: SchemaReport) {
         self.subjects += other.subjects;

@@ -8,6 +8,31 @@ use serde::{Deserialize, Serialize};
 use crate::failback::Failback;
 use crate::model::MirrorStatus;
 
+/// The beginnings of the remarks that have a [`RemarkSubject`]. They are stored, so they must not change.
+pub const SHARE_GROUPS: &str = "share groups are not synced";
+pub const RECORDED_ACLS: &str = "ACLs were written from the catalog's record";
+pub const RECORDED_CONFIGS: &str = "the source's configs could not be read";
+
+/// What a stop's remark is about, if that decides how it is rated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemarkSubject {
+    ShareGroups,
+    RecordedAcls,
+    RecordedConfigs,
+}
+
+impl RemarkSubject {
+    pub fn of(remark: &str) -> Option<Self> {
+        [
+            (SHARE_GROUPS, Self::ShareGroups),
+            (RECORDED_ACLS, Self::RecordedAcls),
+            (RECORDED_CONFIGS, Self::RecordedConfigs),
+        ]
+        .into_iter()
+        .find_map(|(start, subject)| remark.starts_with(start).then_some(subject))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopKind {
     Promote,

@@ -41,6 +41,7 @@ use assessment::protection::{self, Facts, Report};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use assessment::wording::{format_partitions, rfc3339};
 use catalog::model::MirrorPartition;
+use catalog::stop::RemarkSubject;
 use catalog::{
     Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
 };
@@ -455,7 +456,7 @@ fn transition_errors(
     unfinished: Option<&api_model::UnfinishedStop>,
 ) -> Vec<TransitionErrorRow> {
     let remarks = mirror.stop.iter().flat_map(|stop| &stop.remarks);
-    let remarks = remarks.filter(|remark| !assessment::released_text::is_about_share_groups(remark));
+    let remarks = remarks.filter(|remark| RemarkSubject::of(remark) != Some(RemarkSubject::ShareGroups));
     // A reversed mirror shows the problems of the preceding promotion until it is stopped itself.
     let former = if mirror.stop.is_none() { mirror.former_source.as_ref() } else { None };
     let remarks = remarks.chain(former.into_iter().flat_map(|former| &former.remarks));

@@ -23,7 +23,7 @@ use catalog::stop::StopKind;
 use catalog::unfinished::Unfinished;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
 use data_path::config::link_size::LinkSize;
-use data_path::status::problem::{ProblemKind, stored};
+use data_path::status::problem::ProblemKind;
 use kafka::Client;
 use kafka::api::acls::{Acl, Permission};
 use kafka::authorizer::{host, inquiry};
@@ -123,7 +123,7 @@ async fn with_sync(
                 "the final ACL sync could not read the source's ACLs ({why}), so the recorded ACLs are used"
             )
         }
-        _ if !is_promotion && has_record => stored::RECORDED_ACLS.to_owned(),
+        _ if !is_promotion && has_record => catalog::stop::RECORDED_ACLS.to_owned(),
         _ => return Ok(results),
     };
     for mirror in set.mirrors {
@@ -329,6 +329,6 @@ fn age(catalog: &Catalog, link: &LinkId, mirror: &MirrorTopic) -> String {
             let seconds = (stop.requested_at_ms - as_of_ms).max(0) / 1_000;
             format!(", as read from the source {seconds} s before this stop was requested")
         }
-        _ => stored::UNKNOWN_AGE.to_owned(),
+        _ => ", and their age is unknown".to_owned(),
     }
 }

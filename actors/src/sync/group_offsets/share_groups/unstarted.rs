@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use catalog::share_groups::ConfigHistory;
-use data_path::status::problem::stored::SHARE_GROUPS;
+use catalog::stop::SHARE_GROUPS;
 use kafka::api::{group_configs, share_groups};
 use kafka::{Error, ErrorCode};
 use offset_rules::arrivals::{self, ConfigReading, Standing};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::Link;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use data_path::status::problem::stored::SHARE_GROUPS;
+use catalog::stop::SHARE_GROUPS;
 use kafka::{Error, ErrorCode};
 use offset_rules::arrivals::Obstacle;
 use offset_rules::kept;

@@ -1,8 +1,6 @@
 //! The task list of a link whose tasks have panicked.
 
-use std::collections::BTreeMap;
-
-use api_model::{ErrorRow, Problem, ProblemKind};
+use api_model::{Problem, ProblemKind};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
 use catalog::{Catalog, Link, NodeId};
 
@@ -55,43 +53,28 @@ fn groups(kind: ProblemKind, count: usize) -> Vec<Problem> {
     (0..count).map(|number| Problem::of_group(kind, &format!("g{number}"), "no")).collect()
 }
 
-/// Returns the errors that a node of 0.4.0 gets for a task with these problems.
-fn released_rows(problems: Vec<Problem>) -> BTreeMap<String, ErrorRow> {
-    assessment::released_text::task_rows(&Problem::limit(problems, 50))
-}
-
 #[test]
 fn many_groups_in_use_are_no_worse_than_a_few() {
-    let errors = |count| released_rows(groups(ProblemKind::GroupInUse, count));
-    assert!(!errors(50).contains_key(""));
-    assert!(errors(1_000).values().all(|error| error.error_code == "CONSUMER_GROUP_IN_USE_ERROR"));
-    assert_eq!(
-        errors(1_000)[""].error_message,
-        "and 950 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR"
-    );
+    let kept = Problem::limit(groups(ProblemKind::GroupInUse, 1_000), 50);
+    assert!(kept.iter().all(|problem| problem.kind == ProblemKind::GroupInUse));
+    let rest = kept.iter().find(|problem| problem.subject.name().is_none()).unwrap();
+    assert_eq!(rest.detail, "and 950 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR");
 }
 
 #[test]
 fn the_limit_keeps_the_worst_problems_and_those_of_the_link() {
     let mut problems = groups(ProblemKind::GroupInUse, 60);
     problems.extend(groups(ProblemKind::Remark, 53));
-    problems.push(Problem::of_group(ProblemKind::NotAuthorized, "z", "grant READ"));
+    let denied = Problem::of_group(ProblemKind::NotAuthorized, "z", "grant READ");
+    problems.push(denied.clone());
     problems.push(Problem::of_link(ProblemKind::Failed, "no coordinator"));
     problems.push(Problem::of_link(ProblemKind::Remark, "share groups"));
-    let kept = Problem::limit(problems.clone(), 50);
-    let remarks = kept.iter().filter(|problem| !problem.is_error() && problem.subject.name().is_none());
-    assert_eq!(Vec::from_iter(remarks.map(|remark| &*remark.detail)), ["share groups", "and 3 remarks more"]);
-    let errors = released_rows(problems);
-    assert_eq!(errors.len(), 51);
-    assert_eq!(errors["z"].error_code, "AUTHORIZATION_ERROR");
-    assert_eq!(errors[""].error_code, "INTERNAL_ERROR");
-    assert!(errors[""].error_message.starts_with("no coordinator; and 11 more"));
-}
-
-#[test]
-fn a_topic_and_a_group_of_one_name_both_keep_their_errors() {
-    let mut problems = groups(ProblemKind::GroupInUse, 1);
-    problems.push(Problem::of_topic(ProblemKind::Failed, &"g0".into(), "deleted"));
-    let expected = ErrorRow { error_code: "INTERNAL_ERROR".into(), error_message: "deleted; no".into() };
-    assert_eq!(released_rows(problems)["g0"], expected);
+    let kept = Problem::limit(problems, 50);
+    let of_link = |is_error| {
+        let found = kept.iter().filter(|problem| problem.is_error() == is_error && problem.subject.name().is_none());
+        Vec::from_iter(found.map(|problem| &*problem.detail))
+    };
+    assert_eq!(of_link(false), ["share groups", "and 3 more remarks"]);
+    assert_eq!(of_link(true), ["no coordinator", "and 11 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR"]);
+    assert!(kept.contains(&denied));
 }

@@ -12,7 +12,6 @@ use catalog::risks::{ObservedRisk, RiskChange};
 use catalog::schemas::{self, ConflictKind, SchemaPhase, SchemaReport};
 use catalog::unfinished::{Owed, Unfinished, UnfinishedStop};
 use catalog::{Cluster, Failure, Link, LinkId, LostOffsets, MirrorError, MirrorStatus, TopicId};
-use data_path::status::problem::stored;
 use serde_json::json;
 
 use super::world::{AUTO_CREATE, OFFSET_SYNC, World};
@@ -52,8 +51,8 @@ pub fn shown(kind: ProblemKind) -> Shown {
 pub fn remarks(kind: ProblemKind) -> &'static [&'static str] {
     match kind {
         UncountedLoss | StopRemark => &["why"],
-        StopNote => &[stored::RECORDED_ACLS],
-        ShareGroupsNotSynced => &[stored::SHARE_GROUPS],
+        StopNote => &[catalog::stop::RECORDED_ACLS],
+        ShareGroupsNotSynced => &[catalog::stop::SHARE_GROUPS],
         _ => &[],
     }
 }
