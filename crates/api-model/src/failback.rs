@@ -34,6 +34,9 @@ pub struct RestoreMirrors {
     /// then also proceeds if the committed offsets cannot be read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_comparison: bool,
+    /// Allows the restore of a topic whose preview has `deletes_skipped_history`. Export its records first, or they are lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delete_skipped_history: bool,
 }
 
 /// The offset range of a source partition and the part of it that was mirrored. The mirror lacks the offsets

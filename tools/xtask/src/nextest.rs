@@ -1,8 +1,7 @@
 //! Runs tests with cargo-nextest, which gives each test its own process and a time limit. `.config/nextest.toml`
 //! holds the limits, and the tests of each nextest profile.
 
-use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -45,8 +44,8 @@ pub struct Run<'a> {
     pub profile: Profile,
     pub lockstep: &'a Path,
     pub seed: u64,
-    /// The [`released::binary`] from which the upgrade tests start. Without them, those tests are left out.
-    pub released: Option<OsString>,
+    /// The [`released::binary`] from which the upgrade tests start. Without it, those tests are left out.
+    pub released: Option<PathBuf>,
 }
 
 impl Run<'_> {
@@ -69,7 +68,7 @@ impl Run<'_> {
             .arg(if passed.is_empty() { "--no-tests=fail" } else { "--no-tests=pass" })
             .env(SEED_VARIABLE, self.seed.to_string())
             .env(BINARY_VARIABLE, self.lockstep)
-            .envs(self.released.iter().map(|binaries| (released::BINARY_VARIABLE, binaries)));
+            .envs(self.released.iter().map(|binary| (released::BINARY_VARIABLE, binary)));
         if let Tests::Modules(names) | Tests::AllVariants(names) = self.tests
             && names.iter().any(|name| short_name(name) == PACKAGE_MODULE)
         {

@@ -102,7 +102,7 @@ enum Verb {
     /// Afterwards, stop the clients, change their address, and start them again. A running client whose address
     /// is moved can skip or double records.
     #[command(after_help = "Examples:\n  lockstep mirror failover orders --link east-west --wait\n  \
-                            lockstep mirror failover --pattern '.*' --link east-west --yes --wait=5m")]
+                            lockstep mirror failover --pattern 'orders-.*' --link east-west --yes --wait=5m")]
     Failover(Stop),
     /// Remove a mirror. The destination topic is kept unless you use --delete-topic
     #[command(after_help = "Examples:\n  lockstep mirror delete orders --link east-west --yes\n  \

@@ -66,6 +66,7 @@ impl Restore {
         if !several.dry_run && export.is_none() && !discard {
             check_history(&rows)?;
         }
+        let delete_skipped_history = rows.iter().any(|row| row.deletes_skipped_history);
         let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
         let topics: Vec<(String, Vec<DivergentPartition>)> =
             accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
@@ -116,6 +117,7 @@ impl Restore {
                 mirror_topic_names: Some(topics.iter().map(|(topic, _)| topic.clone()).collect()),
                 mirror_topic_name_pattern: None,
                 skip_comparison,
+                delete_skipped_history,
                 source_log_ends: topics
                     .into_iter()
                     .map(|(topic, partitions)| (topic, ends(partitions)))
@@ -133,12 +135,6 @@ impl Restore {
             }
             output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
-                if started.values().any(Option::is_none) {
-                    return Err(Failure::new(
-                        "the node's version is too old to support --wait; run 'lockstep mirror list' to \
-                         follow the progress",
-                    ));
-                }
                 wait_for(client, &link, &started, limit, Reporting::AS_STEP)?;
             }
         }
@@ -146,7 +142,7 @@ impl Restore {
     }
 }
 
-/// A restore usually loses a few records, so its prompt is not enough for the only copy of a topic's history.
+/// The node would refuse these topics, so the command ends before it asks for anything.
 fn check_history(rows: &[AlterMirrorRow]) -> Result<(), Failure> {
     let topics: Vec<String> = rows
         .iter()

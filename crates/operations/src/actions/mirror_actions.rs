@@ -7,11 +7,10 @@ use catalog::{Action, Catalog, Link, MirrorKey};
 use data_path::config::topic::overrides;
 use futures_util::future::BoxFuture;
 
-use super::needs_check;
+use super::{needs_check, promotion};
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
-use crate::needs::verdict::Verdict;
 use crate::{shell, views};
 
 /// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
@@ -95,11 +94,13 @@ pub fn apply<'a>(
         }
         let selected = topics.iter().filter_map(|topic| link.mirrors.get(topic.as_str()));
         let mut mirrors: Vec<_> = selected.map(|mirror| &**mirror).collect();
-        let mut needs = Verdict::default();
+        let mut plan = None;
         if action == MirrorAction::Promote {
             // A repeated promotion changes nothing, so it has no needs.
             mirrors.retain(|mirror| mirror.stop.is_none());
-            needs = needs_check::of_stop(api, &applied.catalog, link, &mirrors, StopKind::Promote).await;
+            let needs = needs_check::of_stop(api, &applied.catalog, link, &mirrors, StopKind::Promote).await;
+            let topics = topics.iter().map(String::as_str);
+            plan = Some(promotion::single::plan(api, &applied.catalog, link, topics, &needs).await?);
         }
         let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
         let mut actions = topics.into_iter().map(|topic| {
@@ -108,7 +109,7 @@ pub fn apply<'a>(
                 && unfinished::of_topic(&applied.catalog, link, &key.topic).is_some()
             {
                 Ok(Action::RetryUnfinished { link: key.link, topic: Some(key.topic) })
-            } else if let Some(why) = needs.refusal(&topic) {
+            } else if let Some(why) = plan.as_ref().and_then(|plan| plan.topics.failure(&topic)) {
                 Err(ApiError::conflict(why))
             } else if link.mirror_or_copy(&key.topic).is_some() {
                 Ok(action.command(key))
@@ -143,7 +144,7 @@ pub fn apply<'a>(
         let needs = async {
             match kind == StopKind::FailOver && validate_only {
                 true => needs_check::of_stop(api, &applied.catalog, link, &mirrors, kind).await.warnings(),
-                false => needs.warnings(),
+                false => plan.map(|plan| plan.warnings).unwrap_or_default(),
             }
         };
         let (mut outcomes, warnings) = tokio::join!(biased; rows.finish_stop(kind), needs);

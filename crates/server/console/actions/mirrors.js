@@ -83,7 +83,8 @@ function planFor(at, names, { verb, route = verb, query = '', flags, askConsent,
       return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection, verb === 'failover'), review?.(protection)];
     },
     async run({ data: preview, consent }) {
-      const logEnds = some => consent && { source_log_ends: Object.fromEntries(some.map(name => [name, consent.logEnds[name]])) };
+      const history = preview.some(row => row.deletes_skipped_history) && { delete_skipped_history: true };
+      const logEnds = some => consent && { ...history, source_log_ends: Object.fromEntries(some.map(name => [name, consent.logEnds[name]])) };
       const rows = await send(target(false), accepted(preview).map(nameOf), logEnds);
       if (isFinal) return () => [refusals(rows, 'Refused'), progress(at, accepted(rows))];
       return accepted(rows).length < rows.length ? () => refusals(rows, 'Refused') : null;

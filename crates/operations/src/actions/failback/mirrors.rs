@@ -19,11 +19,13 @@ use tokio::time::Instant;
 use super::consent::Consent;
 use super::facts::{MirrorFacts, WriteAccess, deletion};
 use super::needs::{self, Swaps};
+use super::topics::topic_warnings;
 use super::{read, reverse_link, reverse_syncs};
-use crate::actions::schema_sync;
+use crate::actions::{promotion, schema_sync};
 use crate::actions::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
+use crate::needs::verdict::Verdict;
 use crate::views::mirror_path_by_key;
 
 /// The timeout for all failback plans of one request. It is shorter than the CLI's timeout.
@@ -39,7 +41,7 @@ pub(super) struct MirrorRequest<'a> {
 
 pub(super) enum MirrorCommand<'a> {
     Reverse { is_paused: bool },
-    Restore { consent: Consent<'a>, compare_logs: bool, reports_partitions: bool },
+    Restore { consent: Consent<'a>, may_delete_history: bool, compare_logs: bool, reports_partitions: bool },
 }
 
 pub(super) fn run<'a>(
@@ -55,7 +57,10 @@ pub(super) fn run<'a>(
         api.caller.require_source(catalog, link)?;
         let topics = select_topics(link, request.selection, false)?;
         let mut rows = TopicResults::new(api, catalog, link, request.validate_only, topics.len());
-        let (facts, warnings) = read_facts(api, catalog, link, topics, &request).await;
+        let (mut facts, mut warnings) = read_facts(api, catalog, link, topics, &request).await;
+        if matches!(request.command, MirrorCommand::Reverse { .. }) {
+            warnings.extend(check_promotions(api, catalog, link, &mut facts).await?);
+        }
         for MirrorDecision { topic, action, details } in decide(catalog, link, &request.command, facts) {
             rows.submit(topic, action).await?;
             if let Some(row) = rows.data.last_mut() {
@@ -69,6 +74,25 @@ pub(super) fn run<'a>(
         outcomes.warn(warnings);
         Ok(outcomes)
     })
+}
+
+/// A reversal first promotes each mirror that still runs. Refuses those that must not be promoted, and returns warnings.
+async fn check_promotions(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    facts: &mut BTreeMap<String, ApiResult<MirrorFacts<'_>>>,
+) -> ApiResult<Vec<String>> {
+    let planned = facts.iter().filter(|(_, found)| found.as_ref().is_ok_and(|found| found.plan.is_ok()));
+    let topics = Vec::from_iter(planned.map(|(topic, _)| topic.as_str()));
+    // The needs of a reversal include those of its promotion.
+    let plan = promotion::single::plan(api, catalog, link, topics.into_iter(), &Verdict::default()).await?;
+    for (topic, found) in facts {
+        if let Some(why) = plan.topics.failure(topic) {
+            *found = Err(ApiError::conflict(why));
+        }
+    }
+    Ok(plan.warnings)
 }
 
 /// Reads the mirrors of each reverse link as one set. A topic that has no reverse link or an unmet need gets an
@@ -206,11 +230,11 @@ impl MirrorCommand<'_> {
         plan: FailbackPlan,
         details: &mut RowDetails,
     ) -> ApiResult<Action> {
-        let (consent, reports_partitions) = match self {
+        let (consent, may_delete_history, reports_partitions) = match self {
             &Self::Reverse { is_paused } => {
                 return Ok(Action::Failback(Failback { is_paused, ..plan.command }));
             }
-            Self::Restore { consent, reports_partitions, .. } => (consent, *reports_partitions),
+            Self::Restore { consent, may_delete_history, reports_partitions, .. } => (consent, *may_delete_history, *reports_partitions),
         };
         let deletion = deletion(mirror, &plan);
         details.source_partitions = Some(deletion.partitions.clone());
@@ -227,6 +251,14 @@ impl MirrorCommand<'_> {
             let partition = deletion.partitions.get(index as usize);
             partition.is_some_and(|partition| partition.log_start_offset < emptied.records_end)
         });
+        // A restore usually loses a few records, so the request alone is no consent to losing a topic's history.
+        if details.deletes_skipped_history && !may_delete_history {
+            return Err(ApiError::conflict(format!(
+                "only the source has the history of topic '{}', which a failback has skipped; run 'lockstep mirror \
+                 truncate-and-restore' with --export FILE or --discard (delete_skipped_history)",
+                mirror.name
+            )));
+        }
         details.messages_truncated = Some(deletion.offsets);
         if reports_partitions {
             details.truncated_partitions = deletion.partitions.iter().map(TruncatedPartition::from).collect();
@@ -244,7 +276,7 @@ struct PlanWarnings(BTreeMap<LinkId, Vec<String>>);
 
 impl PlanWarnings {
     fn of(&mut self, catalog: &Catalog, link: &Link, plan: &FailbackPlan) -> Vec<String> {
-        let FailbackPlan { command, offsets, config_warnings, fill, .. } = plan;
+        let FailbackPlan { command, offsets, fill, .. } = plan;
         let Some(back) = catalog.links.get(&command.mirror.mirror.link) else { return Vec::new() };
         let of_link = self.0.entry(back.id.clone()).or_insert_with(|| {
             let schemas = back.syncs_schemas().then(|| schema_sync::start_warning(back));
@@ -258,7 +290,7 @@ impl PlanWarnings {
             live.into_iter().chain(reverse_syncs::warnings(link, back)).chain(schemas).collect()
         });
         let topic = &command.mirror.mirror.topic;
-        let of_configs = config_warnings.iter().map(|warning| format!("topic '{topic}': {warning}"));
+        let of_configs = topic_warnings(catalog, back, topic, plan).map(|warning| format!("topic '{topic}': {warning}"));
         let long_fill = (fill.time() > LONG_FILL).then(|| {
             format!(
                 "topic '{topic}': filling the {} offsets before its first records takes about {}",

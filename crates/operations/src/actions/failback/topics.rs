@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::Arc;
 
 use actors::lifecycle::auto_create::forecast::NewTopic;
 use actors::lifecycle::preflight::PreflightError;
+use actors::lifecycle::preflight::failback::FailbackPlan;
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{TopicOutcome, text};
 use catalog::failback::FailbackMode;
 use catalog::link_operation::OperationKind;
 use catalog::routes::Hop;
+use catalog::{Catalog, Link};
 use data_path::clusters::registry_topic;
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess, deletion};
@@ -56,6 +59,30 @@ pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<Pla
     accepted
 }
 
+/// Returns what else changes when `topic` becomes a mirror of the link `back`. The warnings do not name the topic.
+pub(super) fn topic_warnings<'a>(
+    catalog: &'a Catalog,
+    back: &'a Link,
+    topic: &'a Arc<str>,
+    plan: &'a FailbackPlan,
+) -> impl Iterator<Item = String> {
+    let of_registry = registry_topic::has_default_name(topic).then(|| {
+        format!("it becomes a mirror on '{}', so stop the schema registry that uses it there first", back.destination)
+    });
+    let is_restored = plan.command.mode == FailbackMode::Restore;
+    let is_emptied = plan.skip.as_ref().is_some_and(|skip| !skip.emptied().is_empty());
+    let effect = if is_emptied {
+        "its emptied partitions will fail there"
+    } else {
+        "will see it as deleted and created again"
+    };
+    let downstream = catalog.routes().next_hops(back, topic).filter(move |_| is_restored || is_emptied);
+    let of_chains = downstream.map(move |Hop { link, .. }| {
+        format!("link '{}' mirrors it onwards to '{}', and {effect}", link.name, link.destination)
+    });
+    plan.config_warnings.iter().cloned().chain(of_registry).chain(of_chains)
+}
+
 struct TopicPlans<'a> {
     facts: &'a FailbackFacts<'a>,
     plan: &'a mut OperationPlan,
@@ -79,31 +106,13 @@ impl TopicPlans<'_> {
             return self.plan.topics.set(&mirror.name, TopicOutcome::Conflict, why);
         }
         let overwritten = self.facts.overwritten(mirror);
-        if registry_topic::has_default_name(&mirror.source_topic) {
-            self.plan.warnings.push(format!(
-                "topic '{}' becomes a mirror on '{}', so stop the schema registry that uses it there first",
-                overwritten, self.facts.back.destination
-            ));
-        }
         let deletion = deletion(mirror, &chosen);
         if deletion.offsets > 0 {
             self.plan.deletions.push(deletion);
         }
         let own_name = format!("topic '{overwritten}'");
         let of_offsets = chosen.offsets.warning.as_ref().map(|text| text.replace(&own_name, "the topic"));
-        let is_restored = chosen.command.mode == FailbackMode::Restore;
-        let is_emptied = chosen.skip.as_ref().is_some_and(|skip| !skip.emptied().is_empty());
-        let hops = self.facts.catalog.routes().next_hops(&self.facts.back, overwritten);
-        let downstream = hops.filter(|_| is_restored || is_emptied);
-        let effect = if is_emptied {
-            "its emptied partitions will fail there"
-        } else {
-            "will see it as deleted and created again"
-        };
-        let of_chains = downstream.map(|Hop { link, .. }| {
-            format!("link '{}' mirrors it onwards to '{}', and {effect}", link.name, link.destination)
-        });
-        for warning in chosen.config_warnings.iter().cloned().chain(of_offsets).chain(of_chains) {
+        for warning in topic_warnings(&self.facts.catalog, &self.facts.back, overwritten, &chosen).chain(of_offsets) {
             self.config_warnings.entry(warning).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));

@@ -40,7 +40,7 @@ pub fn start<'a>(
             return describe(api, cluster, name).await;
         }
         catalog.check_operation_start(link, OperationKind::Failback)?;
-        let back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
+        let back = reverse_link::choose(api, catalog, link, body.back_link.as_deref()).await?;
         let rest = &WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
         let link = &rest.link.skipping(&skipped)?;
         let failback = LinkFailback { body: &body, validate_only, rest, link, skipped, back };

@@ -1,12 +1,13 @@
 //! Starts and cancels the promotion of a whole link or of a wave.
 //!
 //! This module reads the facts and submits the request. `request` checks what the operator asks for, and `plan` decides
-//! on the facts. Those two do no I/O.
+//! on the facts. Those two do no I/O. `single` gives the commands on single mirrors the same checks.
 
 pub mod history;
 mod obstacles;
 pub mod plan;
 pub mod request;
+pub(super) mod single;
 #[cfg(test)]
 mod tests;
 mod wave;
@@ -63,7 +64,7 @@ pub fn promote<'a>(
             return repeat(api, link, validate_only).await;
         };
         let back = match body.reverse {
-            true => Some(reverse_link::choose(api, catalog, link, body.back_link.as_deref())?),
+            true => Some(reverse_link::choose(api, catalog, link, body.back_link.as_deref()).await?),
             false => None,
         };
         let rest =

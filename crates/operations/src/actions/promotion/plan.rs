@@ -117,15 +117,11 @@ impl<'a> PromotionFacts<'a> {
             None => plan.add_stops(whole, StopKind::Promote),
         }
         let skipped = plan.skip(&rest.link, promotion.skipped.clone());
-        check_catalog(&mut plan, &rest.catalog, promoted);
+        check_mirrors(&mut plan, &rest.catalog, promoted, &self.needs, self.history.as_ref());
         let observed_part = promotion.part_of(&self.observed);
         let part = Facts { link: &observed_part, ..whole };
-        // A missing grant also makes a source unreadable, and is the better explanation.
-        needs_check::add_to(&mut plan, &self.needs);
+        // A missing grant also makes a source unreadable, and is the better explanation, so this comes later.
         check_sources(&mut plan, part);
-        if let Some(history) = &self.history {
-            history.add_to(&mut plan, promoted, &source_name(&rest.catalog, promoted));
-        }
         self.clients.add_to(&mut plan);
         if let Some(block) = &self.block {
             check_block(&mut plan, part, block);
@@ -146,6 +142,21 @@ pub(super) fn cancellation(link: &Link) -> Decision {
         }
     }
     Decision { plan, request: OperationRequest::CancelPromotion }
+}
+
+/// Runs the checks that every promotion must pass, whether it is of a link, a wave or single mirrors.
+pub(super) fn check_mirrors(
+    plan: &mut OperationPlan,
+    catalog: &Catalog,
+    promoted: &Link,
+    needs: &Verdict,
+    history: Option<&HistoryFacts>,
+) {
+    check_catalog(plan, catalog, promoted);
+    needs_check::add_to(plan, needs);
+    if let Some(history) = history {
+        history.add_to(plan, promoted, &source_name(catalog, promoted));
+    }
 }
 
 /// Refuses each mirror whose promotion the catalog would reject.

@@ -26,6 +26,12 @@ impl Outcomes {
         }
     }
 
+    /// Returns the reason why a topic has failed.
+    pub fn failure(&self, topic: &str) -> Option<&str> {
+        let (outcome, message) = self.by_topic.get(topic)?;
+        (*outcome == TopicOutcome::Failed).then_some(message)
+    }
+
     pub(super) fn has(&self, topic: &str) -> bool {
         self.by_topic.contains_key(topic)
     }

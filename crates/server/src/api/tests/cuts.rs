@@ -7,6 +7,7 @@ use catalog::{Action, Link};
 use operations::actions::link_deletion::force_delete;
 use serde_json::json;
 
+use super::refused_deletions::assert_mentions;
 use super::{LINKS, MIRRORS, TestNode};
 
 const TOPICS: [&str; 2] = ["orders", "payments"];
@@ -86,4 +87,30 @@ async fn a_forced_deletion_lands_on_the_cut_and_names_the_staging_topics_that_re
     assert!(reply.body["warnings"].to_string().contains("'staged-orders' may remain"), "{reply:?}");
     assert!(!reply.body["warnings"].to_string().contains("staged-payments"), "{reply:?}");
     assert_eq!(node.west().topic_id("staged-payments"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_promotions_do_not_split_the_topics_of_a_transactional_link() {
+    for action in ["promote", "reverse-and-start-mirror"] {
+        let node = sealed().await;
+        node.create_reverse_link("west-east").await;
+        let path = format!("{MIRRORS}:{action}");
+        let rows = node.post(&path, json!({"mirror_topic_names": ["orders", "unknown"]})).await.body;
+        assert_mentions(&rows["data"][0]["error_message"], "would split its transactions");
+        assert_mentions(&rows["data"][1]["error_message"], "no mirror topic 'unknown'");
+        assert!(node.link().mirrors.values().all(|mirror| mirror.stop.is_none()));
+        let rows = node.post(&path, json!({ "mirror_topic_names": TOPICS })).await.body;
+        assert!(node.link().mirrors.values().all(|mirror| mirror.stop.is_some()), "{rows:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_refused_topic_keeps_a_transactional_link_together() {
+    let node = sealed().await;
+    node.create_mirror("late").await;
+    let rows =
+        node.post(&format!("{MIRRORS}:promote"), json!({"mirror_topic_name_pattern": ".*"})).await.body;
+    assert_mentions(&rows["data"][0]["error_message"], "is not set up yet");
+    assert_mentions(&rows["data"][1]["error_message"], "would split its transactions");
+    assert!(node.link().mirrors.values().all(|mirror| mirror.stop.is_none()));
 }

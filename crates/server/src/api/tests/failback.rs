@@ -31,7 +31,7 @@ impl TestNode {
         }
     }
 
-    async fn create_reverse_link(&self, name: &str) {
+    pub(super) async fn create_reverse_link(&self, name: &str) {
         let configs = json!([{"name": "source.cluster", "value": "west"}]);
         let created =
             self.post(&format!("{LINKS_TO_EAST}?link_name={name}"), json!({"configs": configs})).await;
@@ -85,6 +85,19 @@ async fn an_idle_source_becomes_a_mirror_on_the_reverse_link() {
     let row = node.request_failback("reverse-and-start-mirror", json!({}), "orders").await;
     assert_eq!(row["error_message"], Value::Null);
     assert_eq!(node.status_at_east("west-east", "orders").await, "PENDING_SETUP_FOR_RESTORE");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_restore_names_the_links_that_mirror_its_topic_onwards() {
+    let node = TestNode::failed_over(&["orders"]).await;
+    node.create_reverse_link("west-east").await;
+    assert_eq!(node.create_cluster("north").await.status, 201);
+    let link = json!({"configs": [{"name": "source.cluster", "value": "east"}]});
+    assert_eq!(node.post("/kafka/v3/clusters/north/links?link_name=east-north", link).await.status, 201);
+    let others = "/kafka/v3/clusters/north/links/east-north/mirrors";
+    assert_eq!(node.post(others, json!({"source_topic_name": "orders"})).await.status, 201);
+    let row = node.request_failback("truncate-and-restore?validate_only=true", json!({}), "orders").await;
+    assert!(row["warnings"].to_string().contains("link 'east-north' mirrors it onwards"), "{row:#}");
 }
 
 #[tokio::test(start_paused = true)]

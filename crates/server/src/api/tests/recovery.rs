@@ -44,6 +44,13 @@ async fn new_fleet(old: &TestNode) -> TestNode {
     new
 }
 
+async fn recover(node: &TestNode, cluster: &str, link: &str) {
+    let path = format!("/lockstep/v1/clusters/{cluster}/recovery-records:recover");
+    let plan = node.post(&format!("{path}?validate_only=true"), json!({"link": link})).await.body;
+    let recovered = node.post(&path, json!({"link": link, "consent": plan["consent"]})).await.body;
+    assert_eq!(recovered["recovered"], true, "{recovered:#}");
+}
+
 async fn recover_and_fail_over(destination: Profile) {
     let (old, warnings) = with_recorded_link(destination).await;
     assert!(!warnings.to_string().contains("recovery record"), "{warnings}");
@@ -54,10 +61,7 @@ async fn recover_and_fail_over(destination: Profile) {
     sleep(Duration::from_secs(5)).await;
 
     let new = new_fleet(&old).await;
-    let recover = format!("{RECOVERY_RECORDS}:recover");
-    let plan = new.post(&format!("{recover}?validate_only=true"), json!({"link": "east-west"})).await.body;
-    let recovered = new.post(&recover, json!({"link": "east-west", "consent": plan["consent"]})).await.body;
-    assert_eq!(recovered["recovered"], true, "{recovered:#}");
+    recover(&new, "west", "east-west").await;
     assert_mentions(&complete(&new, OPERATION, "failover", json!({})).await["outcomes"], "STOPPED");
     old.wait_for(LINKS, |_| old.link().is_taken()).await;
     assert!(new.delete(&format!("{LINKS}/east-west")).await.status < 300);
@@ -120,4 +124,30 @@ async fn a_node_whose_clock_is_hours_ahead_writes_its_record_and_stages_its_cuts
     node.east().write_until("orders", 0, 2 * RECORDS);
     let end = || node.west().with(|state| Some(state.partition("orders", 0)?.log.end()));
     node.wait_for(MIRRORS, |_| end() == Some(2 * RECORDS)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovered_link_fails_back_over_its_recorded_reverse_link() {
+    let (old, _) = with_recorded_link(Profile::default()).await;
+    old.start_data_plane().await;
+    old.create_mirror("orders").await;
+    let end = || old.west().with(|state| Some(state.partition("orders", 1)?.log.end()));
+    old.wait_for(MIRRORS, |_| end() == Some(RECORDS)).await;
+    complete(&old, OPERATION, "promote", json!({"reverse": true})).await;
+    let back = "/lockstep/v1/clusters/east/links/east-west-back/operation";
+    sleep(Duration::from_secs(30)).await;
+    complete(&old, back, "promote", json!({"reverse": true})).await;
+    sleep(Duration::from_secs(30)).await;
+
+    let new = new_fleet(&old).await;
+    recover(&new, "west", "east-west").await;
+    complete(&new, OPERATION, "failover", json!({})).await;
+    let refused = new.post(&format!("{OPERATION}:failback"), json!({})).await;
+    assert_mentions(&refused.body, "run 'lockstep link recover east-west-back --destination east' first");
+    recover(&new, "east", "east-west-back").await;
+    complete(&new, OPERATION, "failback", json!({})).await;
+    old.west().write_until("orders", 0, 2 * RECORDS);
+    let end = || old.east().with(|state| Some(state.partition("orders", 0)?.log.end()));
+    new.wait_for(LINKS, |_| end() == Some(2 * RECORDS)).await;
+    assert_eq!(new.api.catalog().catalog.links.len(), 2);
 }

@@ -12,6 +12,7 @@ use super::refused_deletions::{OPERATION, assert_mentions, complete};
 use super::{MIRRORS, TestNode};
 
 const BACK_OPERATION: &str = "/lockstep/v1/clusters/east/links/east-west-back/operation";
+const BACK_MIRRORS: &str = "/kafka/v3/clusters/east/links/east-west-back/mirrors";
 const BACK_MIRROR: &str = "/kafka/v3/clusters/east/links/east-west-back/mirrors/orders";
 /// The log end of east's partition 0, which has diverged. Partition 1 has not.
 const END: i64 = RECORDS + 5;
@@ -209,6 +210,77 @@ async fn the_promotion_home_waits_for_the_groups_that_need_skipped_records() {
     assert_mentions(&planned["warnings"], "only 'west' keeps 8 older offsets of topic 'orders'");
     complete(&node, BACK_OPERATION, "promote", json!({})).await;
     assert_eq!(node.east().committed("idle", "orders", 0), Some(END));
+}
+
+/// Sends a request for `orders`, and returns its row.
+async fn request(node: &TestNode, path: &str, mut body: Value) -> Value {
+    body["mirror_topic_names"] = json!(["orders"]);
+    let mut reply = node.post(path, body).await;
+    assert_eq!(reply.status, 200, "{reply:?}");
+    reply.body["data"][0].take()
+}
+
+/// Checks that the request is refused until the group has read the skipped records.
+async fn check_promotion_home(path: &str) {
+    let node = diverged().await;
+    node.west().write_until("orders", 0, RECORDS + 1);
+    node.west().commit("slow", "orders", 0, RECORDS);
+    skip_history(&node).await;
+    sleep(TRIM_SETTLES).await;
+    let dry_run = format!("{path}?validate_only=true");
+    for path in [&dry_run, path] {
+        let row = request(&node, path, json!({})).await;
+        assert_mentions(&row["error_message"], "'slow' would skip 1 offset. Let them read on in 'west'");
+    }
+    assert_eq!(node.get(BACK_MIRROR).await.body["mirror_status"], "ACTIVE");
+    node.west().commit("slow", "orders", 0, RECORDS + 1);
+    if path.starts_with(BACK_MIRRORS) {
+        let row = request(&node, &dry_run, json!({})).await;
+        assert_mentions(&row["warnings"], "only 'west' keeps 8 older offsets of topic 'orders'");
+    }
+    assert_eq!(request(&node, path, json!({})).await["error_message"], Value::Null);
+    node.wait_for(MIRRORS, |_| node.east().committed("slow", "orders", 0) == Some(END)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_promotion_is_refused_while_a_group_needs_skipped_records() {
+    check_promotion_home(&format!("{BACK_MIRRORS}:promote")).await;
+    check_promotion_home(&format!("/confluent/east{BACK_MIRRORS}:promote")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_reversal_is_refused_while_a_group_needs_skipped_records() {
+    check_promotion_home(&format!("{BACK_MIRRORS}:reverse-and-start-mirror")).await;
+    check_promotion_home(&format!("/confluent/east{BACK_MIRRORS}:reverse-and-pause-mirror")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_needs_skipped_records_refuses_no_failover() {
+    let node = diverged().await;
+    node.west().commit("slow", "orders", 0, 1);
+    skip_history(&node).await;
+    let row = request(&node, &format!("{BACK_MIRRORS}:failover"), json!({})).await;
+    assert_eq!(row["error_message"], Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_restore_deletes_the_only_copy_of_the_history_only_with_consent() {
+    let own = format!("{BACK_MIRRORS}:truncate-and-restore");
+    let of_confluent = format!("/confluent/west{MIRRORS}:truncate-and-restore");
+    let node = diverged().await;
+    skip_history(&node).await;
+    sleep(TRIM_SETTLES).await;
+    complete(&node, BACK_OPERATION, "promote", json!({})).await;
+    let topic_id = node.west().topic_id("orders");
+    let previewed = json!({"source_log_ends": {"orders": [END, RECORDS]}});
+    for (path, body) in [(&own, json!({})), (&own, previewed), (&of_confluent, json!({}))] {
+        let row = request(&node, path, body).await;
+        assert_mentions(&row["error_message"], "only the source has the history of topic 'orders'");
+    }
+    assert!(node.link().mirrors.is_empty());
+    let consent = json!({"delete_skipped_history": true});
+    assert_eq!(request(&node, &own, consent).await["error_message"], Value::Null);
+    node.wait_for(MIRRORS, |_| node.west().topic_id("orders") != topic_id).await;
 }
 
 #[tokio::test(start_paused = true)]
