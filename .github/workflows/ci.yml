@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tests build the released commits.
+          # The upgrade tests build the previous release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"

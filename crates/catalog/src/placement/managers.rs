@@ -82,7 +82,7 @@ impl Planner<'_> {
         best.map(|(id, _)| *id)
     }
 
-    /// A working node without a probe is assumed to reach the destination, because it may run 0.4.0.
+    /// A working node without a probe is assumed to reach the destination, because its first probe may be on its way.
     fn may_reach(&self, probed: &Probed, node: NodeId) -> bool {
         let is_doubtful = probed.undecided.contains(&node) || probed.cut_off.contains(&node);
         probed.reaching.contains(&node)
