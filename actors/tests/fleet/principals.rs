@@ -123,9 +123,15 @@ async fn rates<const N: usize>(world: &TestFleet, links: [TestLink; N]) -> [i64;
         world.west.with(|state| state.partition(link.name, 0).map_or(0, |partition| partition.log.end()))
     };
     //DEBUG
-    for _ in 0..5 { sleep(SECOND).await; eprintln!("{:?} {:?}", links.map(copied), links.map(|l| pacer(world, l).throttled_within(SECOND))); }
+    for _ in 0..5 {
+        sleep(SECOND).await;
+        eprintln!("{:?} {:?}", links.map(copied), links.map(|l| pacer(world, l).throttled_within(SECOND)));
+    }
     let before = links.map(copied);
-    for _ in 0..8 { sleep(SECOND).await; eprintln!("{:?} {:?}", links.map(copied), links.map(|l| pacer(world, l).throttled_within(SECOND))); }
+    for _ in 0..8 {
+        sleep(SECOND).await;
+        eprintln!("{:?} {:?}", links.map(copied), links.map(|l| pacer(world, l).throttled_within(SECOND)));
+    }
     std::array::from_fn(|index| (copied(links[index]) - before[index]) * RECORD_BYTES / 8)
 }
 
@@ -157,11 +163,15 @@ async fn the_partitions_of_another_user_on_another_node_take_no_share_of_a_quota
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn the_links_of_one_user_share_its_quota_at_either_end_and_on_any_nodes() {
-    for (key, node) in [(QUOTA.key, 1), (QUOTA.key, 2), ("producer_byte_rate", 1), ("producer_byte_rate", 2)] {
+    for (key, node) in [(QUOTA.key, 1), (QUOTA.key, 2), ("producer_byte_rate", 1), ("producer_byte_rate", 2)]
+    {
         let links = [SLOW, TestLink { node, ..ALSO_SLOW }];
         let world = start(Quota { key, ..QUOTA }, &links).await;
         let [one, other] = rates(&world, links).await;
-        assert!(WITHIN_QUOTA.contains(&(one + other)), "{key}, node {node}: {one} and {other} bytes a second");
+        assert!(
+            WITHIN_QUOTA.contains(&(one + other)),
+            "{key}, node {node}: {one} and {other} bytes a second"
+        );
     }
 }
 

@@ -78,7 +78,7 @@ impl Listen for SimPeerListener {
 
 /// Returns a handler that admits any node that knows the shared secret. It signs no certificates.
 pub fn join_handler(consensus: &Consensus, address: Arc<str>) -> JoinHandler {
-    let shared = vec![Token { id: SHARED.into(), secret: SECRET.into() }];
+    let shared = Some(Token { id: SHARED.into(), secret: SECRET.into() });
     JoinHandler {
         consensus: consensus.clone(),
         node: consensus.node_id(),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use catalog::MirrorTopic;
+use catalog::stop::RECORDED_CONFIGS;
 use catalog::unfinished::{Owed, OwedConfig, OwedConfigs};
 use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
 use data_path::config::topic::{self, Changes, DEAD_LETTERS, HELD, Values, held_keys, held_values};
-use catalog::stop::RECORDED_CONFIGS;
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
 use data_path::support::concurrency::together;

@@ -178,9 +178,9 @@ fn remark_kind(mirror: &MirrorTopic, stop: &Stop, remark: &str) -> ProblemKind {
     // Every failover uses the recorded ACLs, and it uses the recorded configs if its source does not respond.
     let subject = RemarkSubject::of(remark);
     let is_routine = match subject {
-        Some(RemarkSubject::RecordedAcls) => {
-            mirror.acls_as_of_ms.is_some_and(|as_of_ms| as_of_ms > 0 && !has_stale_acls(mirror, stop, as_of_ms))
-        }
+        Some(RemarkSubject::RecordedAcls) => mirror
+            .acls_as_of_ms
+            .is_some_and(|as_of_ms| as_of_ms > 0 && !has_stale_acls(mirror, stop, as_of_ms)),
         Some(RemarkSubject::RecordedConfigs) => total_lost(&stop.ends).is_none(),
         Some(RemarkSubject::ShareGroups) | None => false,
     };

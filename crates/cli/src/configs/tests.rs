@@ -222,8 +222,11 @@ fn a_reference_to_a_value_that_cannot_be_decoded_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("id"), b"\nid=k\xe4se").expect("written");
     let folder = directory.path().display();
-    for reference in [format!("${{file:{folder}/id:id}}"), format!("${{directory:{folder}:id}}")] {
-        let problems = from_file(&format!("client.id={reference}"), CLUSTER).problems.concat();
+    for (kind, path) in [("File", format!("{folder}/id")), ("Directory", folder.to_string())] {
+        let class = format!("org.apache.kafka.common.config.provider.{kind}ConfigProvider");
+        let text =
+            format!("config.providers=p\nconfig.providers.p.class={class}\nclient.id=${{p:{path}:id}}");
+        let problems = from_file(&text, CLUSTER).problems.concat();
         assert!(problems.contains(&format!("{folder}/id: line 2: a character is not valid")), "{problems}");
     }
 }

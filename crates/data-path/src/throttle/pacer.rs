@@ -115,7 +115,8 @@ impl Pacer {
 
     /// Returns the time until the cap allows a request with a backlog.
     fn backlog_cap_wait(&self, now: Instant) -> Option<Duration> {
-        let head_start = ((now - self.backlog_sent_at) / BACKLOG_HEAD_START_DIVISOR).min(LIVE_HEAD_START_TIME / 2);
+        let head_start =
+            ((now - self.backlog_sent_at) / BACKLOG_HEAD_START_DIVISOR).min(LIVE_HEAD_START_TIME / 2);
         Some(self.cap().wait()?.saturating_sub(head_start)).filter(|wait| !wait.is_zero())
     }
 

@@ -66,8 +66,10 @@ impl ReadPacer {
 
     /// Returns the size that the governor allows each of the `fetches` from the broker, if it limits them.
     pub fn governed_bytes(&self, fetches: usize) -> Option<usize> {
-        let bytes =
-            self.link.source_governor()?.with_lane(self.broker, |state, now, lane| state.bytes_max(now, lane, fetches));
+        let bytes = self
+            .link
+            .source_governor()?
+            .with_lane(self.broker, |state, now, lane| state.bytes_max(now, lane, fetches));
         (bytes < usize::MAX).then_some(bytes)
     }
 
@@ -80,7 +82,9 @@ impl ReadPacer {
     /// Records that a fetch for backlogs is sent. Returns true if it yields to clients.
     pub fn on_fetch_sent(&self) -> bool {
         let governor = self.link.source_governor();
-        governor.is_some_and(|governor| governor.with_lane(self.broker, |state, now, lane| state.on_fetch_sent(now, lane)))
+        governor.is_some_and(|governor| {
+            governor.with_lane(self.broker, |state, now, lane| state.on_fetch_sent(now, lane))
+        })
     }
 
     /// Keeps the link from yielding while the result is held.
@@ -103,7 +107,9 @@ impl ReadPacer {
     /// Returns true if the governor keeps the reads below the broker's quota.
     pub fn governs_quota(&self) -> bool {
         let governor = self.link.source_governor();
-        governor.is_some_and(|governor| governor.with_lane(self.broker, |state, now, lane| state.paces_quota(now, lane)))
+        governor.is_some_and(|governor| {
+            governor.with_lane(self.broker, |state, now, lane| state.paces_quota(now, lane))
+        })
     }
 
     /// Counts the records of any response against the cap.
@@ -114,7 +120,8 @@ impl ReadPacer {
     /// Records a response with records of backlogs.
     pub fn on_fetched(&self, fetched: &Fetched, fetches: usize) {
         let Some(governor) = self.link.source_governor() else { return };
-        let is_limited = governor.with_lane(self.broker, |state, now, lane| state.on_fetched(now, lane, fetched, fetches));
+        let is_limited =
+            governor.with_lane(self.broker, |state, now, lane| state.on_fetched(now, lane, fetched, fetches));
         if is_limited && !self.is_ahead_of_writes {
             self.link.record_wait(Instant::now(), self.clients_reason());
         }

@@ -7,8 +7,8 @@ use catalog::{Action, Catalog, Link, MirrorKey};
 use data_path::config::topic::overrides;
 use futures_util::future::BoxFuture;
 
-use super::{needs_check, promotion};
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
+use super::{needs_check, promotion_checks};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::{shell, views};
@@ -100,7 +100,8 @@ pub fn apply<'a>(
             mirrors.retain(|mirror| mirror.stop.is_none());
             let needs = needs_check::of_stop(api, &applied.catalog, link, &mirrors, StopKind::Promote).await;
             let topics = topics.iter().map(String::as_str);
-            plan = Some(promotion::single::plan(api, &applied.catalog, link, topics, &needs).await?);
+            plan =
+                Some(promotion_checks::of_single_mirrors(api, &applied.catalog, link, topics, &needs).await?);
         }
         let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
         let mut actions = topics.into_iter().map(|topic| {

@@ -35,6 +35,7 @@ mod needs_check;
 pub mod nodes;
 pub mod preparation;
 pub mod promotion;
+pub mod promotion_checks;
 mod read_only;
 pub mod rebuilt_cluster;
 pub mod recovery;

@@ -132,8 +132,7 @@ pub async fn ask_others(
 }
 
 pub(super) fn decode(response: &[u8]) -> Result<Reach, String> {
-    serde_json::from_slice(response)
-        .unwrap_or_else(|_| Err("it runs a version without this check".to_owned()))
+    serde_json::from_slice(response).unwrap_or_else(|_| Err("its response cannot be read".to_owned()))
 }
 
 /// Connects from this node. If the first login fails, no other broker is tried, because that could lock the user out.

@@ -339,9 +339,9 @@ fn a_filter_is_reported_only_if_the_names_are_known_and_none_matches() {
 }
 
 #[test]
-fn an_older_node_is_not_taken_for_a_checked_one() {
+fn another_response_is_not_taken_for_a_check() {
     let response = serde_json::to_vec(&StatusResponse::default()).unwrap();
-    assert!(reach::decode(&response).unwrap_err().contains("version"));
+    assert!(reach::decode(&response).is_err());
     let status = serde_json::to_vec(&StatusRequest::default()).unwrap();
     assert!(serde_json::from_slice::<reach::Request>(&status).is_err());
 }

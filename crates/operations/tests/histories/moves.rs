@@ -151,6 +151,8 @@ impl World {
             let mut configs = expected.clone();
             configs.remove(Link::PAUSED_KEY);
             self.apply(Action::AlterLinkConfigs { link: id, expected, configs })?;
+            // The operator's changes since the loss have not reached this link.
+            self.update_links()?;
         }
         Ok(())
     }

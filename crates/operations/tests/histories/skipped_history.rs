@@ -9,7 +9,7 @@ use catalog::history_skip::PaddingStep;
 use catalog::{Action, Link, MirrorKey, MirrorTopic};
 use kafka::api::offsets::LogEnds;
 use offset_rules::late_start::{self, BelowStart, LeftOut};
-use operations::actions::promotion::history::HistoryFacts;
+use operations::actions::promotion_checks::history::HistoryFacts;
 
 use crate::cluster::{Cluster, Log, MARKER, PARTITIONS, partition};
 use crate::fleet::{destination, running, source};

@@ -141,7 +141,7 @@ fn plan(client: &Client, command: &VerifyCommand) -> Result<VerifyPlan, Failure>
     };
     let mirrors = client.mirrors(&found, None)?;
     let risks = checked.iter().chain([&link.protection]).flat_map(|protection| &protection.risks);
-    let unmirrored = if is_whole_link { unmirrored(risks, &mirrors) } else { Vec::new() };
+    let unmirrored = unmirrored(risks.filter(|_| is_whole_link), &mirrors);
     let topics = choose(name, &mirrors, &command.topics)?;
     let cluster = |name: &str| client.cluster(name).map(|row| row.body.configs);
     let (source_name, source_configs) = match &link.source_cluster {

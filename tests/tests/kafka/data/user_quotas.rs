@@ -52,7 +52,8 @@ fn a_quota_paces_only_the_link_of_its_user_whichever_starts_first() {
             for kind in ["free", "limited"] {
                 let (name, started_at) = (format!("{kind}-{round}"), Instant::now());
                 node.cli(&["mirror", "create", &name, "--link", &name])?;
-                wait_caught_up(&mut node, &east.cluster, &west, (&name, &name), LIMIT).context(name.clone())?;
+                wait_caught_up(&mut node, &east.cluster, &west, (&name, &name), LIMIT)
+                    .context(name.clone())?;
                 let took = started_at.elapsed();
                 ensure!(kind == "free" || took >= LIMITED_TIME_MIN, "{name} was copied in {took:?}");
             }

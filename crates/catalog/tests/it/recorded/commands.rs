@@ -15,7 +15,7 @@ use catalog::*;
 /// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
 /// The number of kinds that the previous release knows. It wrote that many lines of [`RECORDED`].
-const RELEASED_KINDS: usize = 99;
+const RELEASED_KINDS: usize = 108;
 
 pub fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }

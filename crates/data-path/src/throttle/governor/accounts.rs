@@ -112,7 +112,9 @@ impl Accounts {
     }
 
     pub fn controls_mut(&mut self) -> impl Iterator<Item = &mut BrokerControl> {
-        self.accounts.values_mut().flat_map(|account| account.brokers.values_mut().map(|used| &mut used.control))
+        self.accounts
+            .values_mut()
+            .flat_map(|account| account.brokers.values_mut().map(|used| &mut used.control))
     }
 
     /// Returns one lane for each principal and each broker that it has recently used.

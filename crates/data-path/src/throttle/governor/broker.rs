@@ -148,7 +148,13 @@ impl BrokerControl {
 
     pub fn on_markers_response(&mut self, now: Duration, bytes: usize, latency: Duration) {
         let reading = self.path.measure_markers(now, bytes, latency, self.quota.capacity(now));
-        self.pacing.steer(now, &reading, (bytes * 2) as f64 >= self.pacing.window_bytes(), &self.path, &self.quota);
+        self.pacing.steer(
+            now,
+            &reading,
+            (bytes * 2) as f64 >= self.pacing.window_bytes(),
+            &self.path,
+            &self.quota,
+        );
     }
 
     pub fn on_fetch_sent(&mut self, now: Duration) {
@@ -161,7 +167,13 @@ impl BrokerControl {
         self.on_response(now, fetched.load, fetched.latency, fetches);
     }
 
-    fn on_response(&mut self, now: Duration, load: Load, latency: Duration, requests: usize) -> Option<Duration> {
+    fn on_response(
+        &mut self,
+        now: Duration,
+        load: Load,
+        latency: Duration,
+        requests: usize,
+    ) -> Option<Duration> {
         if self.path.batch_bytes() == 0 {
             self.pacing.fit_first_batch(load, &self.path);
         }

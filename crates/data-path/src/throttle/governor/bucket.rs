@@ -38,8 +38,7 @@ impl TokenBucket {
     /// Returns the time until the next request may be sent, or `None` if it may be sent now.
     pub fn wait(&mut self, now: Duration) -> Option<Duration> {
         self.refill(now);
-        (self.level_bytes < 0.0)
-            .then(|| Rate::new(self.bytes_per_second as f64).time_for(-self.level_bytes))
+        (self.level_bytes < 0.0).then(|| Rate::new(self.bytes_per_second as f64).time_for(-self.level_bytes))
     }
 
     pub fn consume(&mut self, bytes: usize, now: Duration) {

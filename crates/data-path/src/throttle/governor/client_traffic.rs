@@ -101,10 +101,12 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             End::Source => poller.leader_of(&mirror.source_topic, partition),
             End::Destination => poller.leader_of(&mirror.name, partition),
         };
-        let shares_of = |links: Vec<&Link>| Shares::by_partitions(links.into_iter(), shared.catalog.node(), leader_of);
+        let shares_of =
+            |links: Vec<&Link>| Shares::by_partitions(links.into_iter(), shared.catalog.node(), leader_of);
         let principals = shared.state.lock().accounts.principals().clone();
         let by_principal = fleet_logins.group(&applied.catalog, &links, &members, &principals);
-        let of_principals = by_principal.into_iter().map(|(principal, links)| (principal, shares_of(links))).collect();
+        let of_principals =
+            by_principal.into_iter().map(|(principal, links)| (principal, shares_of(links))).collect();
         let of_fleet = shares_of(links);
         let has_clients = {
             let mut state = shared.state.lock();

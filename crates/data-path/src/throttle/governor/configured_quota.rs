@@ -103,7 +103,8 @@ pub(super) fn of_whole_user(quotas: &Quotas, key: &str, user: &str, client_id: &
         quotas.get(&entity)?.get(key).copied()
     };
     for user in [Some(user), None] {
-        if [Some(client_id), None].into_iter().any(|id| value(&[("user", user), ("client-id", id)]).is_some()) {
+        if [Some(client_id), None].into_iter().any(|id| value(&[("user", user), ("client-id", id)]).is_some())
+        {
             return None;
         }
         if let Some(rate) = value(&[("user", user)]) {

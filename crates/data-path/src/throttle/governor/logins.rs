@@ -84,7 +84,8 @@ impl FleetLogins {
 
     /// Reads the users of new configs with the secrets of `client`'s node, and forgets the configs that no link has.
     pub async fn refresh(&mut self, catalog: &Catalog, links: &[&Link], client: &Client) {
-        let in_use: BTreeSet<&Configs> = links.iter().filter_map(|link| self.configs_of(catalog, link)).collect();
+        let in_use: BTreeSet<&Configs> =
+            links.iter().filter_map(|link| self.configs_of(catalog, link)).collect();
         self.known.retain(|configs, _| in_use.contains(configs));
         for configs in in_use {
             // A link whose configs or secrets cannot be read reports that itself.

@@ -81,7 +81,12 @@ mod tests {
     fn is_shared(latencies_ms: &[u64], at_s: u64) -> bool {
         let mut line = SharedLine::default();
         for (second, latency) in (0..).zip(latencies_ms) {
-            line.record_probe(ms(second * 1_000), Lane { login: LoginId(0), broker: 1 }, ms(*latency), ms(80));
+            line.record_probe(
+                ms(second * 1_000),
+                Lane { login: LoginId(0), broker: 1 },
+                ms(*latency),
+                ms(80),
+            );
         }
         line.record_other_end(ms(at_s * 1_000), OtherEnd::default());
         line.other_end(ms(at_s * 1_000)).is_some()

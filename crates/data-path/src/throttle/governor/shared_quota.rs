@@ -102,11 +102,14 @@ impl SharedQuota {
         if let Some(throttle) = self.unmeasured.take() {
             // If the clients' bytes are unknown, only the last window of the throttling shows what they leave. The
             // mirrors have put no burst into it if they know the quota.
-            if self.configured_bytes_per_second.is_some() && usage.client_bytes_within(QUOTA_WINDOW_TIME_MAX) == 0.0 {
+            if self.configured_bytes_per_second.is_some()
+                && usage.client_bytes_within(QUOTA_WINDOW_TIME_MAX) == 0.0
+            {
                 self.estimates.clear();
             }
             self.record_estimate(rate_with(throttle));
-            let mirror_rate = usage.mirror_bytes_within(QUOTA_WINDOW_TIME_MIN) / (QUOTA_WINDOW_TIME_MIN + throttle).as_secs_f64();
+            let mirror_rate = usage.mirror_bytes_within(QUOTA_WINDOW_TIME_MIN)
+                / (QUOTA_WINDOW_TIME_MIN + throttle).as_secs_f64();
             self.mirror_bytes_per_second = self.mirror_bytes_per_second.max(mirror_rate);
             return;
         }

@@ -55,7 +55,11 @@ impl Shares {
         }
         let by_broker =
             by_broker.into_iter().filter_map(|(broker, counted)| Some((broker, counted.share()?)));
-        Self { of_cluster: of_cluster.share().unwrap_or(1.0), by_broker: by_broker.collect(), partitions: of_cluster.all }
+        Self {
+            of_cluster: of_cluster.share().unwrap_or(1.0),
+            by_broker: by_broker.collect(),
+            partitions: of_cluster.all,
+        }
     }
 
     /// Takes into account that this node wrote `sent` of the `mirrored` bytes.

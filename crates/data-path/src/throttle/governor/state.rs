@@ -215,7 +215,8 @@ impl GovernorState {
     pub fn view(&mut self, now: Moment, login: LoginId) -> GovernorView {
         let now = now.uptime;
         let in_use = self.accounts.of(login).brokers_in_use(now);
-        let of_windows = in_use.map(|(_, used)| used.control.bytes_per_second(now)).reduce(|all, one| all + one);
+        let of_windows =
+            in_use.map(|(_, used)| used.control.bytes_per_second(now)).reduce(|all, one| all + one);
         let limited = |rate: f64| Budget::Limited { bytes_per_second: rate as u64 };
         let budget = match (of_windows, self.spare_capacity) {
             (_, spare) if !self.has_clients(now) => spare,
@@ -408,7 +409,8 @@ mod tests {
     fn poll(state: &mut GovernorState, at_ms: u64, clients: ClientActivity, capacity: Option<u64>) {
         let writes = ObservedWrites { clients, mirrored: None, by_broker: None };
         let shares = Shares::by_partitions(std::iter::empty(), catalog::NodeId(1), |_, _| None);
-        let of_principals = state.accounts.principals().values().map(|one| (one.clone(), shares.clone())).collect();
+        let of_principals =
+            state.accounts.principals().values().map(|one| (one.clone(), shares.clone())).collect();
         state.record_poll(ms(at_ms), Some(&writes), shares, of_principals, capacity);
     }
 
@@ -424,7 +426,11 @@ mod tests {
     #[test]
     fn nothing_is_limited_without_clients_and_their_arrival_starts_at_one_batch() {
         let state = &mut GovernorState::new(End::Destination);
-        assert_eq!(state.wait(at(0), lane(1), 1, LIVE), Some(WAIT_MAX), "one request while clients may write");
+        assert_eq!(
+            state.wait(at(0), lane(1), 1, LIVE),
+            Some(WAIT_MAX),
+            "one request while clients may write"
+        );
         let sizes: Vec<usize> = (0..40).map(|round| exchange(state, round * 2, 1, 1)).collect();
         assert!(sizes[0] == BATCH_BYTES && sizes[39] > 1_000_000, "{sizes:?}");
         poll(state, 200, ClientActivity::Idle, None);
@@ -446,7 +452,10 @@ mod tests {
         }
         let next = state.broker(lane(1)).pause(ms(0)).as_millis() as u64;
         assert!(next > 3_650, "{next}");
-        assert_eq!([1, 2].map(|broker| state.wait(at(3_600), lane(broker), 0, BACKLOG)), [Some(WAIT_MAX), None]);
+        assert_eq!(
+            [1, 2].map(|broker| state.wait(at(3_600), lane(broker), 0, BACKLOG)),
+            [Some(WAIT_MAX), None]
+        );
         assert_eq!(
             [LIVE, BACKLOG].map(|priority| state.wait(at(next - 90), lane(1), 0, priority)),
             [None, Some(WAIT_MAX)]

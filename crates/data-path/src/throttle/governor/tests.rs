@@ -53,11 +53,17 @@ fn event() -> impl Strategy<Value = Event> {
             Event::Poll { client_log_bytes, mirror_log_bytes, capacity }
         }),
         time().prop_map(Event::Probe),
-        (bytes(), time(), time()).prop_map(|(bytes, latency, throttle)| Event::Produce { bytes, latency, throttle }),
-        (bytes(), time()).prop_map(|(bytes, latency)| Event::Markers { bytes, latency }),
-        (bytes(), select(vec![0, 1, i64::MAX]), time(), time()).prop_map(|(bytes, grown_offsets, latency, throttle)| {
-            Event::Fetch { bytes, grown_offsets, latency, throttle }
+        (bytes(), time(), time()).prop_map(|(bytes, latency, throttle)| Event::Produce {
+            bytes,
+            latency,
+            throttle
         }),
+        (bytes(), time()).prop_map(|(bytes, latency)| Event::Markers { bytes, latency }),
+        (bytes(), select(vec![0, 1, i64::MAX]), time(), time()).prop_map(
+            |(bytes, grown_offsets, latency, throttle)| {
+                Event::Fetch { bytes, grown_offsets, latency, throttle }
+            }
+        ),
     ]
 }
 
@@ -72,7 +78,8 @@ impl Node {
     fn new(end: End, partitions: usize) -> Self {
         let mut owned = vec![fixture::owned_by(NodeId(9), false); partitions];
         owned[0] = fixture::owned_by(HERE, false);
-        let shares = Shares::by_partitions([&fixture::link(&[("mirror", owned)])].into_iter(), HERE, |_, _| None);
+        let shares =
+            Shares::by_partitions([&fixture::link(&[("mirror", owned)])].into_iter(), HERE, |_, _| None);
         Self { state: GovernorState::new(end), growth: LogGrowth::new(end), shares }
     }
 
@@ -87,11 +94,17 @@ impl Node {
             }
             Event::Poll { client_log_bytes, mirror_log_bytes, capacity } => {
                 let at = |topic: &str| TopicPartition { topic: topic.into(), partition: 0 };
-                let sizes = BTreeMap::from([(at("orders"), client_log_bytes), (at("mirror"), mirror_log_bytes)]);
+                let sizes =
+                    BTreeMap::from([(at("orders"), client_log_bytes), (at("mirror"), mirror_log_bytes)]);
                 let replicas = sizes.keys().map(|partition| (partition.clone(), vec![LANE.broker])).collect();
                 let mirrors = BTreeSet::from(["mirror".into()]);
                 let writes = self.growth.record(now.uptime, SizeUnit::Bytes, sizes, &replicas, &mirrors);
-                let all = state.accounts.principals().values().map(|one| (one.clone(), self.shares.clone())).collect();
+                let all = state
+                    .accounts
+                    .principals()
+                    .values()
+                    .map(|one| (one.clone(), self.shares.clone()))
+                    .collect();
                 state.record_poll(now.uptime, writes.as_ref(), self.shares.clone(), all, capacity);
             }
             Event::Probe(latency) => state.record_probe(now.uptime, LANE, latency),
@@ -116,8 +129,12 @@ impl Node {
                 };
                 state.on_throttle(now, LANE, throttle);
                 state.on_fetched(now, LANE, &fetched, 1);
-                let growth_bytes_per_second = state.report(now).map_or(0.0, |end| end.growth_bytes_per_second);
-                state.record_other_end(now, OtherEnd { client_bytes_per_second: None, growth_bytes_per_second });
+                let growth_bytes_per_second =
+                    state.report(now).map_or(0.0, |end| end.growth_bytes_per_second);
+                state.record_other_end(
+                    now,
+                    OtherEnd { client_bytes_per_second: None, growth_bytes_per_second },
+                );
             }
         }
     }

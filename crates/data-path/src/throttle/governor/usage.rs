@@ -101,7 +101,8 @@ impl NodeUsage {
         self.of_all.record(time, traffic);
         self.own.record(time, Traffic { client_bytes: 0.0, mirror_bytes: own_bytes });
         // A node can be the only one that uses a broker, although it has few of the partitions.
-        let measured = self.own_bytes_within(AVERAGING_TIME) / self.of_all.mirror_bytes_within(AVERAGING_TIME).max(1.0);
+        let measured =
+            self.own_bytes_within(AVERAGING_TIME) / self.of_all.mirror_bytes_within(AVERAGING_TIME).max(1.0);
         self.share = if observed.is_some() { share.max(measured) } else { share };
     }
 

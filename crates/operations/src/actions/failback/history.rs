@@ -2,13 +2,13 @@
 
 use actors::lifecycle::preflight::failback::FailbackPlan;
 use actors::lifecycle::preflight::failback::skip::{PlannedPartition, SkipPlan};
-use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{PartitionHistory, SkippedHistory, TopicHistory, text};
 use assessment::wording::{rfc3339, rough_time};
 use data_path::config::fill_rates::FillWork;
 
 use super::facts::MirrorFacts;
 use super::revert::ASSUMED_OFFSETS_PER_S;
+use crate::actions::promotion_checks::history::describe;
 use crate::views::fills::ASSUMED_BYTES_PER_SECOND;
 use crate::views::link_operation::OperationPlan;
 
@@ -130,14 +130,6 @@ fn history_of(topic: &str, skip: &SkipPlan) -> TopicHistory {
         history.partitions.push(PartitionHistory { partition, start_offset, end_offset: planned.end });
     }
     history
-}
-
-/// Names the offsets that stay in `cluster`, if there are any.
-pub(in crate::actions) fn describe(topics: &[TopicHistory], cluster: &str) -> Option<String> {
-    let offsets: i64 = topics.iter().map(|topic| topic.offsets).sum();
-    let names = topics.iter().filter(|topic| topic.offsets > 0).map(|topic| &topic.topic);
-    let names = text::named("topic", names, MESSAGE_NAMES_MAX);
-    (offsets > 0).then(|| format!("only '{cluster}' keeps {offsets} older offsets of {names}"))
 }
 
 fn hint(plans: &[&FailbackPlan]) -> Option<String> {

@@ -21,8 +21,8 @@ use super::facts::{MirrorFacts, WriteAccess, deletion};
 use super::needs::{self, Swaps};
 use super::topics::topic_warnings;
 use super::{read, reverse_link, reverse_syncs};
-use crate::actions::{promotion, schema_sync};
 use crate::actions::topic_results::{TopicOutcomes, TopicResults, select_topics};
+use crate::actions::{promotion_checks, schema_sync};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::needs::verdict::Verdict;
@@ -86,7 +86,9 @@ async fn check_promotions(
     let planned = facts.iter().filter(|(_, found)| found.as_ref().is_ok_and(|found| found.plan.is_ok()));
     let topics = Vec::from_iter(planned.map(|(topic, _)| topic.as_str()));
     // The needs of a reversal include those of its promotion.
-    let plan = promotion::single::plan(api, catalog, link, topics.into_iter(), &Verdict::default()).await?;
+    let plan =
+        promotion_checks::of_single_mirrors(api, catalog, link, topics.into_iter(), &Verdict::default())
+            .await?;
     for (topic, found) in facts {
         if let Some(why) = plan.topics.failure(topic) {
             *found = Err(ApiError::conflict(why));
@@ -234,7 +236,9 @@ impl MirrorCommand<'_> {
             &Self::Reverse { is_paused } => {
                 return Ok(Action::Failback(Failback { is_paused, ..plan.command }));
             }
-            Self::Restore { consent, may_delete_history, reports_partitions, .. } => (consent, *may_delete_history, *reports_partitions),
+            Self::Restore { consent, may_delete_history, reports_partitions, .. } => {
+                (consent, *may_delete_history, *reports_partitions)
+            }
         };
         let deletion = deletion(mirror, &plan);
         details.source_partitions = Some(deletion.partitions.clone());
@@ -290,7 +294,8 @@ impl PlanWarnings {
             live.into_iter().chain(reverse_syncs::warnings(link, back)).chain(schemas).collect()
         });
         let topic = &command.mirror.mirror.topic;
-        let of_configs = topic_warnings(catalog, back, topic, plan).map(|warning| format!("topic '{topic}': {warning}"));
+        let of_configs =
+            topic_warnings(catalog, back, topic, plan).map(|warning| format!("topic '{topic}': {warning}"));
         let long_fill = (fill.time() > LONG_FILL).then(|| {
             format!(
                 "topic '{topic}': filling the {} offsets before its first records takes about {}",

@@ -15,7 +15,7 @@
 pub mod block;
 mod consent;
 pub mod facts;
-pub(super) mod history;
+mod history;
 mod leftovers;
 mod mirrors;
 mod needs;

@@ -37,12 +37,22 @@ pub async fn truncate_and_restore(
     body: RestoreMirrors,
     options: RestoreOptions<'_>,
 ) -> ApiResult<TopicOutcomes> {
-    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison, delete_skipped_history } =
-        body;
+    let RestoreMirrors {
+        mirror_topic_names,
+        mirror_topic_name_pattern,
+        source_log_ends,
+        skip_comparison,
+        delete_skipped_history,
+    } = body;
     let RestoreOptions { validate_only, back_link, reports_partitions } = options;
     let selection = &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern };
     let consent = Consent::to_log_ends(&source_log_ends);
-    let command = MirrorCommand::Restore { consent, may_delete_history: delete_skipped_history || validate_only, compare_logs: !skip_comparison, reports_partitions };
+    let command = MirrorCommand::Restore {
+        consent,
+        may_delete_history: delete_skipped_history || validate_only,
+        compare_logs: !skip_comparison,
+        reports_partitions,
+    };
     mirrors::run(api, cluster, link, MirrorRequest { selection, back_link, validate_only, command }).await
 }
 

@@ -18,7 +18,12 @@ use crate::error::{ApiError, ApiResult};
 use crate::shell;
 
 /// Returns the link named `wanted`, or else the only link that leads back. A missing link is drafted.
-pub async fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -> ApiResult<ReverseLink> {
+pub async fn choose(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    wanted: Option<&str>,
+) -> ApiResult<ReverseLink> {
     let back = choose_with(catalog, link, wanted, || links::new_link_id(api))?;
     if matches!(back, ReverseLink::New(_)) && wanted.is_none() && link.ownership.generation > 0 {
         Box::pin(check_recorded(api, catalog, link)).await?;
@@ -30,13 +35,14 @@ pub async fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&s
 async fn check_recorded(api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<()> {
     let source = writable_source(catalog, link)?;
     let (recorded, _) = Records::at(api, source)?.links_from(&link.destination_cluster_id).await?;
-    let Some(back) = recorded.iter().find(|back| back.prefix().is_empty() && !catalog.links.contains_key(&back.id))
+    let Some(back) =
+        recorded.iter().find(|back| back.prefix().is_empty() && !catalog.links.contains_key(&back.id))
     else {
         return Ok(());
     };
     let command = shell::lockstep("link recover", &back.name, &shell::flag("destination", &source.name));
     Err(ApiError::conflict(format!(
-        "'{}' holds the recovery record of the reverse link '{}', which this fleet lacks; run '{command}' first. \
+        "'{}' holds the recovery record of the reverse link '{}', which this fleet lacks; run '{command}', and resume it. \
          If that link must not be used, name a new one with --back-link",
         source.name, back.name
     )))

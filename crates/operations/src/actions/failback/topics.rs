@@ -67,7 +67,10 @@ pub(super) fn topic_warnings<'a>(
     plan: &'a FailbackPlan,
 ) -> impl Iterator<Item = String> {
     let of_registry = registry_topic::has_default_name(topic).then(|| {
-        format!("it becomes a mirror on '{}', so stop the schema registry that uses it there first", back.destination)
+        format!(
+            "it becomes a mirror on '{}', so stop the schema registry that uses it there first",
+            back.destination
+        )
     });
     let is_restored = plan.command.mode == FailbackMode::Restore;
     let is_emptied = plan.skip.as_ref().is_some_and(|skip| !skip.emptied().is_empty());
@@ -112,7 +115,9 @@ impl TopicPlans<'_> {
         }
         let own_name = format!("topic '{overwritten}'");
         let of_offsets = chosen.offsets.warning.as_ref().map(|text| text.replace(&own_name, "the topic"));
-        for warning in topic_warnings(&self.facts.catalog, &self.facts.back, overwritten, &chosen).chain(of_offsets) {
+        for warning in
+            topic_warnings(&self.facts.catalog, &self.facts.back, overwritten, &chosen).chain(of_offsets)
+        {
             self.config_warnings.entry(warning).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));

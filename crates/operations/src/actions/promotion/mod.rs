@@ -1,13 +1,11 @@
 //! Starts and cancels the promotion of a whole link or of a wave.
 //!
 //! This module reads the facts and submits the request. `request` checks what the operator asks for, and `plan` decides
-//! on the facts. Those two do no I/O. `single` gives the commands on single mirrors the same checks.
+//! on the facts. Those two do no I/O.
 
-pub mod history;
 mod obstacles;
 pub mod plan;
 pub mod request;
-pub(super) mod single;
 #[cfg(test)]
 mod tests;
 mod wave;
@@ -31,6 +29,7 @@ use crate::actions::failback::{self, reverse_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{repeat, start};
 use crate::actions::needs_check::{self, NeedsCheck, Work};
+use crate::actions::promotion_checks::history;
 use crate::actions::{clients, kept_copies, stop_forecast};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};

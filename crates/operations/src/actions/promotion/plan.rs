@@ -11,20 +11,20 @@ use actors::lifecycle::preflight::failback::whole_link::is_within;
 use api_model::{SharedWithWave, TopicOutcome};
 use assessment::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
+use catalog::Link;
 use catalog::link_operation::{OperationRequest, ReverseLink, TopicFailback};
 use catalog::stop::StopKind;
-use catalog::{Action, Catalog, Command, Link};
 
-use super::history::HistoryFacts;
 use super::request::Promotion;
 use crate::actions::clients::ClientFacts;
 use crate::actions::failback::facts::{FailbackFacts, FailbackScope, WriteAccess};
 use crate::actions::failback::topics;
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{Decision, skipping};
-use crate::actions::needs_check;
+use crate::actions::promotion_checks::check_mirrors;
+use crate::actions::promotion_checks::history::HistoryFacts;
 use crate::needs::verdict::Verdict;
-use crate::views::link_operation::{OperationPlan, source_name};
+use crate::views::link_operation::OperationPlan;
 
 pub struct PromotionFacts<'a> {
     pub promotion: &'a Promotion,
@@ -142,32 +142,6 @@ pub(super) fn cancellation(link: &Link) -> Decision {
         }
     }
     Decision { plan, request: OperationRequest::CancelPromotion }
-}
-
-/// Runs the checks that every promotion must pass, whether it is of a link, a wave or single mirrors.
-pub(super) fn check_mirrors(
-    plan: &mut OperationPlan,
-    catalog: &Catalog,
-    promoted: &Link,
-    needs: &Verdict,
-    history: Option<&HistoryFacts>,
-) {
-    check_catalog(plan, catalog, promoted);
-    needs_check::add_to(plan, needs);
-    if let Some(history) = history {
-        history.add_to(plan, promoted, &source_name(catalog, promoted));
-    }
-}
-
-/// Refuses each mirror whose promotion the catalog would reject.
-fn check_catalog(plan: &mut OperationPlan, catalog: &Catalog, link: &Link) {
-    let mut trial = catalog.clone();
-    for name in link.mirrors.keys() {
-        let action = Action::PromoteMirror { mirror: link.key(name) };
-        if let Err(error) = trial.apply(Command { at_ms: 0, action }) {
-            plan.topics.set(name, TopicOutcome::Failed, error.to_string());
-        }
-    }
 }
 
 fn is_source_down(snapshot: &FleetSnapshot, link: &Link) -> bool {

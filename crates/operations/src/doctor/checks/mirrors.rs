@@ -261,7 +261,7 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         .collect();
     if !short.is_empty() {
         let missing =
-            counted(short.iter().map(|mirror| missing_partitions(facts, mirror)).sum(), "partition");
+            counted(short.iter().map(|mirror| missing_partitions(facts, mirror)).sum::<usize>(), "partition");
         let message = format!(
             "the source has {missing} more than {}",
             named("mirror", short.iter().map(|mirror| &mirror.name))

@@ -71,10 +71,14 @@ fn the_limit_keeps_the_worst_problems_and_those_of_the_link() {
     problems.push(Problem::of_link(ProblemKind::Remark, "share groups"));
     let kept = Problem::limit(problems, 50);
     let of_link = |is_error| {
-        let found = kept.iter().filter(|problem| problem.is_error() == is_error && problem.subject.name().is_none());
+        let found =
+            kept.iter().filter(|problem| problem.is_error() == is_error && problem.subject.name().is_none());
         Vec::from_iter(found.map(|problem| &*problem.detail))
     };
     assert_eq!(of_link(false), ["share groups", "and 3 more remarks"]);
-    assert_eq!(of_link(true), ["no coordinator", "and 11 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR"]);
+    assert_eq!(
+        of_link(true),
+        ["no coordinator", "and 11 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR"]
+    );
     assert!(kept.contains(&denied));
 }

@@ -143,8 +143,10 @@ async fn a_recovered_link_fails_back_over_its_recorded_reverse_link() {
     recover(&new, "west", "east-west").await;
     complete(&new, OPERATION, "failover", json!({})).await;
     let refused = new.post(&format!("{OPERATION}:failback"), json!({})).await;
-    assert_mentions(&refused.body, "run 'lockstep link recover east-west-back --destination east' first");
+    assert_mentions(&refused.body, "run 'lockstep link recover east-west-back --destination east'");
     recover(&new, "east", "east-west-back").await;
+    let paused = "/kafka/v3/clusters/east/links/east-west-back/configs/cluster.link.paused";
+    assert!(new.delete(paused).await.status < 300);
     complete(&new, OPERATION, "failback", json!({})).await;
     old.west().write_until("orders", 0, 2 * RECORDS);
     let end = || old.east().with(|state| Some(state.partition("orders", 0)?.log.end()));

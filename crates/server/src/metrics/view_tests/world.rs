@@ -86,6 +86,7 @@ impl World {
     pub fn fail_over(&mut self, remarks: &[&str]) {
         self.each_mirror(|mirror| {
             mirror.status = MirrorStatus::Stopped;
+            mirror.acls_as_of_ms = Some(1);
             mirror.stop = Some(Stop {
                 kind: StopKind::FailOver,
                 requested_at_ms: 1,

@@ -67,7 +67,8 @@ impl Pacing {
     /// The first window is one batch, whose size only the first response shows.
     pub fn fit_first_batch(&mut self, load: Load, path: &PathEstimate) {
         if self.window.bytes() > 0.0 {
-            self.window = Window::new(self.window.bytes().max(load.unavoidable_bytes as f64 * path.usage.share()));
+            self.window =
+                Window::new(self.window.bytes().max(load.unavoidable_bytes as f64 * path.usage.share()));
         }
     }
 
@@ -82,7 +83,14 @@ impl Pacing {
         (load.bytes * unused_factor * requests) as f64 > self.window.bytes()
     }
 
-    pub fn steer(&mut self, now: Duration, reading: &Reading, is_used: bool, path: &PathEstimate, quota: &Quota) {
+    pub fn steer(
+        &mut self,
+        now: Duration,
+        reading: &Reading,
+        is_used: bool,
+        path: &PathEstimate,
+        quota: &Quota,
+    ) {
         let &Reading { delay, queue, target, is_clear, .. } = reading;
         let period = delay.base + target;
         let full_bytes = least_share(now, path, quota, |capacity| capacity) * period.as_secs_f64();
@@ -135,7 +143,13 @@ impl Pacing {
     }
 
     /// Returns the size of each of the `requests` that share the window.
-    pub fn request_bytes_max(&self, now: Duration, requests: usize, path: &PathEstimate, quota: &Quota) -> usize {
+    pub fn request_bytes_max(
+        &self,
+        now: Duration,
+        requests: usize,
+        path: &PathEstimate,
+        quota: &Quota,
+    ) -> usize {
         let of_floor = self.floor(now, path, quota).bytes_in(path.period().max(path.usual_latency()));
         let of_window = self.window.bytes().max(of_floor) / requests as f64;
         let of_quota = quota.spare_bytes_per_second(now).map(|spare| spare * REQUEST_TIME.as_secs_f64());

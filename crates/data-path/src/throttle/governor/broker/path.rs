@@ -144,7 +144,12 @@ impl PathEstimate {
 
     /// Records a probe, and returns its wait as a multiple of its target if it has met a queue. A probe reveals a queue
     /// that has been in the network for so long that it passes for the base latency of the other requests.
-    pub fn record_probe(&mut self, now: Duration, latency: Duration, request_sent_at: Duration) -> Option<f64> {
+    pub fn record_probe(
+        &mut self,
+        now: Duration,
+        latency: Duration,
+        request_sent_at: Duration,
+    ) -> Option<f64> {
         // A probe waits behind a large batch even if the path has no other user.
         if self.has_large_batches() && now < request_sent_at + self.usual_latency + latency {
             return None;
@@ -184,7 +189,13 @@ impl PathEstimate {
         reading
     }
 
-    pub fn measure_markers(&mut self, now: Duration, bytes: usize, latency: Duration, quota: Option<f64>) -> Reading {
+    pub fn measure_markers(
+        &mut self,
+        now: Duration,
+        bytes: usize,
+        latency: Duration,
+        quota: Option<f64>,
+    ) -> Reading {
         let delay = self.marker_delays.measure(now, bytes, BATCH_BYTES / 2, latency);
         self.read(now, delay, latency, quota)
     }
@@ -207,7 +218,8 @@ impl PathEstimate {
     /// Returns the time for which requests may wait in queues.
     fn target_for(&self, delay: Delay, quota: Option<f64>) -> Duration {
         let capacity = quota.into_iter().fold(self.capacity(), f64::min);
-        let least = Rate::new(capacity.max(1.0)).time_for(TARGET_BYTES).clamp(TARGET_TIME_MIN, TARGET_TIME_MAX);
+        let least =
+            Rate::new(capacity.max(1.0)).time_for(TARGET_BYTES).clamp(TARGET_TIME_MIN, TARGET_TIME_MAX);
         let work = delay.base.saturating_sub(self.round_trip);
         // Only the probes can show that more jitter does not come from a busy broker.
         let confirmed_jitter = (self.probe_jitter * 2).clamp(BROKER_JITTER_TIME_MAX, self.jitter_max());

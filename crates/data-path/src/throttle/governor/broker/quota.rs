@@ -29,7 +29,14 @@ impl Quota {
         self.of_fleet.record_throttle(now, throttle);
     }
 
-    pub fn record_poll(&mut self, now: Duration, time: Duration, own_bytes: f64, observed: Option<Traffic>, share: f64) {
+    pub fn record_poll(
+        &mut self,
+        now: Duration,
+        time: Duration,
+        own_bytes: f64,
+        observed: Option<Traffic>,
+        share: f64,
+    ) {
         self.usage.record(time, own_bytes, observed, share);
         self.of_fleet.borrow((observed.is_none() && own_bytes > 0.0).then_some(time), self.share());
         self.of_fleet.record_poll(now, self.usage.of_all());

@@ -34,6 +34,7 @@ fn decide(command: &MirrorCommand<'_>, found: Found, groups: &[&str]) -> (ApiRes
 
 fn restore(previewed: &BTreeMap<String, Vec<i64>>, reports_partitions: bool) -> MirrorCommand<'_> {
     MirrorCommand::Restore {
+        may_delete_history: false,
         consent: Consent::to_log_ends(previewed),
         compare_logs: true,
         reports_partitions,

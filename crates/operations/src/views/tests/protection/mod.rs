@@ -555,6 +555,7 @@ fn a_good_failover_has_no_risk() {
     ] {
         let mut case = Case::new(&["a"], &[]);
         case.stop(StopKind::FailOver);
+        case.first().acls_as_of_ms = Some(i64::from(remark != unconfirmed));
         let stop = case.first().stop.as_mut().unwrap();
         stop.remarks.push(remark.into());
         stop.ends[0].source_end = source_end;
@@ -574,6 +575,7 @@ fn acls_that_were_old_at_the_last_contact_are_a_risk() {
         case.stop(StopKind::FailOver);
         case.first().partitions[0].last_seen =
             Some(SourceObservation { high_watermark: 10, at_ms, mirror_end: 10, in_transaction: None });
+        case.first().acls_as_of_ms = Some(HOUR_MS);
         let stop = case.first().stop.as_mut().unwrap();
         stop.requested_at_ms = 2 * HOUR_MS;
         stop.remarks.push(remark.into());

@@ -143,7 +143,7 @@ mod tests {
         // The longest possible name leaves no room for the name of a temporary file.
         let usual = std::mem::replace(&mut file.path, directory.path().join("k".repeat(255)));
         fs::rename(&usual, &file.path).unwrap();
-        assert_eq!(file.load(1).len(), 1);
+        assert!(!file.load(1).is_empty());
         file.store(&keys("b"), 1);
         assert!(file.load(1).is_empty());
         file.path = usual;

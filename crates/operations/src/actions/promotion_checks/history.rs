@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::group_offsets::stops::groups_below_start;
-use api_model::{PartitionHistory, SkippedHistory, TopicHistory, TopicOutcome};
+use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::{PartitionHistory, SkippedHistory, TopicHistory, TopicOutcome, text};
 use assessment::protection::is_stop_final;
 use catalog::{Catalog, Link, MirrorTopic};
 use data_path::clusters::log_offsets::{self, OffsetKind};
@@ -14,7 +15,6 @@ use data_path::config::link_size::LinkSize;
 use offset_rules::late_start::BelowStart;
 use tokio::time::Instant;
 
-use crate::actions::failback::history::describe;
 use crate::api::Api;
 use crate::error::ApiResult;
 use crate::views::link_operation::OperationPlan;
@@ -36,7 +36,11 @@ fn emptied_mirrors(link: &Link) -> Vec<&MirrorTopic> {
 }
 
 /// Returns `None`, without a request, if no running mirror of `promoted` has skipped history.
-pub(super) async fn read(api: &Api, catalog: &Catalog, promoted: &Link) -> ApiResult<Option<HistoryFacts>> {
+pub(in crate::actions) async fn read(
+    api: &Api,
+    catalog: &Catalog,
+    promoted: &Link,
+) -> ApiResult<Option<HistoryFacts>> {
     let mirrors = emptied_mirrors(promoted);
     if mirrors.is_empty() {
         return Ok(None);
@@ -94,6 +98,14 @@ impl HistoryFacts {
         }
         Some(history)
     }
+}
+
+/// Names the offsets that stay in `cluster`, if there are any.
+pub(in crate::actions) fn describe(topics: &[TopicHistory], cluster: &str) -> Option<String> {
+    let offsets: i64 = topics.iter().map(|topic| topic.offsets).sum();
+    let names = topics.iter().filter(|topic| topic.offsets > 0).map(|topic| &topic.topic);
+    let names = text::named("topic", names, MESSAGE_NAMES_MAX);
+    (offsets > 0).then(|| format!("only '{cluster}' keeps {offsets} older offsets of {names}"))
 }
 
 fn refusal(readers: &BelowStart, (link, mirror): (&Link, &MirrorTopic), source: &str) -> Option<String> {
