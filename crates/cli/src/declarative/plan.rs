@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use settings::link_keys::{
-    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, PURGE_SYNC_ENABLE, SCHEMA_SYNC_ENABLE,
+    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, SCHEMA_SYNC_ENABLE,
     TOPIC_PREFIX,
 };
 use settings::secrets::{HIDDEN, redact};
@@ -144,10 +144,6 @@ impl Plan {
         }
         // A file that does not mention the pause must not end an operator's pause.
         changes.retain(|change| change.name != PAUSED.name || change.to.is_some());
-        if catalog::Link::is_transactional_by(&link.configs) {
-            // The node sets this key when it creates such a link.
-            changes.retain(|change| change.name != PURGE_SYNC_ENABLE.name || change.to.is_some());
-        }
         if current.is_some_and(|link| link.auto_create_ended)
             && AUTO_CREATE_ENABLE.is_enabled(&link.configs)
             && !AUTO_CREATE_ENABLE.is_enabled(before)

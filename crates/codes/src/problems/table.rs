@@ -215,10 +215,11 @@ table! {
         "A sync is on and has no filters.",
         "It copies nothing.",
         "Set the filters with 'lockstep link update LINK --config KEY=JSON', or turn the sync off.";
-    SyncOff(Notice, None) in SyncOff:
+    SyncOff(Warning, None) in SyncOff:
         "Consumer offsets are not synced.",
         "Consumers that move start at their auto.offset.reset.",
-        "If consumers will move, set consumer.offset.sync.enable=true and consumer.offset.group.filters.";
+        "If consumers will move, set consumer.offset.sync.enable=true. If none will, set it to false, which makes this a \
+         notice.";
     GroupActiveAtSource(Warning, Incomplete) in GroupActiveAtSource:
         "A group consumes at the source when the mirror stops.",
         "It repeats that work at the destination.",

@@ -6,10 +6,10 @@ use actors::lifecycle::auto_create::preview;
 use actors::sync::acls::prerequisites::{self, AclSyncObstacle};
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{ConfigChange, ConfigOperation, CreateLinkRequest, LinkPlan, Selection, text};
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Feature, Link, defaults};
 use data_path::config::auto_create::filters_of;
 use settings::filters::Filters;
-use settings::link_keys::{ACL_SYNC_ENABLE, ACL_SYNC_KEYS, AUTO_CREATE_FILTERS, PURGE_SYNC_ENABLE};
+use settings::link_keys::{ACL_SYNC_ENABLE, ACL_SYNC_KEYS, AUTO_CREATE_FILTERS};
 use settings::selection::{self, SelectedConfigs};
 use tokio::time::{Instant, timeout};
 
@@ -24,13 +24,19 @@ const DRY_RUN_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The plan of a real creation delays the protection, and the link checks every topic again.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn add_to_creation(body: &mut CreateLinkRequest) -> ApiResult<SelectedConfigs> {
+pub fn add_to_creation(catalog: &Catalog, body: &mut CreateLinkRequest) -> ApiResult<SelectedConfigs> {
     let selection = &body.selection.clone().unwrap_or_default();
     let overridden: Vec<&str> = body.configs.iter().map(|entry| entry.name.as_str()).collect();
     let mut selected = selection::for_new_link(selection, &overridden)?;
     let configs = body.configs.iter().map(|entry| (entry.name.clone(), entry.value.clone())).collect();
-    if Link::is_transactional_by(&configs) && !selection.all {
-        selected.set(PURGE_SYNC_ENABLE.name, "true", &overridden);
+    if !catalog.supports(Feature::SafeDefaults) && (selection.all || Link::is_transactional_by(&configs)) {
+        // During an upgrade, such a link must not get less than version 0.5.0 gives it.
+        let is_wanted = |name: &str| selection.all || name == Link::PURGE_SYNC_KEY;
+        for (name, value) in defaults::all().filter(|(name, _)| is_wanted(name)) {
+            if selected.configs.iter().all(|entry| entry.name != name) {
+                selected.set(name, value, &overridden);
+            }
+        }
     }
     if selection.all && Link::is_transactional_by(&configs) {
         selected.warnings.push(format!(

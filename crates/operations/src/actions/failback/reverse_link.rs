@@ -122,7 +122,7 @@ pub fn expected(catalog: &Catalog, link: &Link) -> Link {
     let all: Vec<_> = catalog.routes().opposite(link).filter(|back| back.prefix().is_empty()).collect();
     match all[..] {
         [only] => only.clone(),
-        _ => Link { configs: reverse_syncs::configs(link), ..Link::default() },
+        _ => catalog.with_defaults(Link { configs: reverse_syncs::configs(link), ..Link::default() }),
     }
 }
 
@@ -168,9 +168,9 @@ pub fn read_only_config() -> (String, String) {
 
 pub async fn set_read_only(api: &Api, back: LinkId) -> ApiResult<()> {
     let (_, link) = with_link(&api.catalog().catalog, &ReverseLink::Existing(back))?;
-    let mut configs = link.configs.clone();
+    let mut configs = link.own_configs();
     configs.extend([read_only_config()]);
-    let action = Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs };
+    let action = Action::AlterLinkConfigs { link: link.id.clone(), expected: link.own_configs(), configs };
     api.submit(action, false).await
 }
 

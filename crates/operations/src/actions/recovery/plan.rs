@@ -20,7 +20,7 @@ pub fn of(catalog: &Catalog, destination: &Cluster, found: &Found, access: Recor
     let link = record.link();
     let mut addresses = record.source_configs().clone();
     addresses.retain(|name, _| is_client_key(name));
-    let mut configs = link.configs.clone();
+    let mut configs = link.own_configs();
     configs.retain(|name, _| !is_client_key(name));
     RecoveryPlan {
         record: found.row(catalog),
