@@ -95,7 +95,7 @@ async fn a_former_manager_blocks_no_writes() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_former_manager_closes_no_read_only_mirror() {
     let world = start().await;
-    let expected = link(&world).configs.clone();
+    let expected = link(&world).own_configs();
     let mut configs = expected.clone();
     configs.insert(Link::READ_ONLY_KEY.to_owned(), "true".to_owned());
     let close = Action::AlterLinkConfigs { link: mirror().link, expected, configs };

@@ -115,7 +115,9 @@ impl<'a> Guesses<'a> {
         let original = self.0.routes().opposite(link).find(|other| link.is_named_after(other))?;
         let own_keys = match self.trail(link, original) {
             Trail::Changed(keys) => keys,
-            Trail::Incomplete if !link.is_bare() => differences(&link.own_configs(), &original.reverse_configs()),
+            Trail::Incomplete if !link.is_bare() => {
+                differences(&link.own_configs(), &original.reverse_configs())
+            }
             Trail::Incomplete | Trail::Requested => return None,
         };
         Some((original, Following { original: original.id.clone(), own_keys }))

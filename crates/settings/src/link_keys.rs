@@ -38,6 +38,9 @@ declare_keys! {
         /// Denies writes on running mirrors to each other principal that is granted them. It needs an authorizer, and
         /// DESCRIBE and ALTER on the destination cluster. A mirror's stop removes the ACLs.
         MIRROR_READ_ONLY = Key::boolean(Link::READ_ONLY_KEY, false).live();
+        /// Makes a promotion deny all writes to its source topics once they are quiet, unless its request says otherwise.
+        /// It needs an authorizer, and DESCRIBE and ALTER on the source cluster. With a prefix, the default is false.
+        PROMOTION_BLOCK_WRITES = Key::boolean(Link::BLOCK_WRITES_KEY, true).live();
         /// Pauses the link. A paused link mirrors and syncs nothing.
         PAUSED = Key::boolean(Link::PAUSED_KEY, false).live();
         /// Keeps a record of the link at its destination, from which `link recover` rebuilds it after the loss of all

@@ -70,7 +70,8 @@ fn recorded_where(
 
 pub(super) fn sync_off(link: &Link) -> Option<Finding> {
     let is_kept = link.keeps_old_value(OFFSET_SYNC_ENABLE.name);
-    let mut detail = "consumer offsets are not synced, so consumers would start at their auto.offset.reset".to_owned();
+    let mut detail =
+        "consumer offsets are not synced, so consumers would start at their auto.offset.reset".to_owned();
     if is_kept {
         detail += &format!("; the link is older than the default {OFFSET_SYNC_ENABLE}=true");
     }

@@ -47,7 +47,7 @@ pub enum Feature {
     Migrated,
     /// A recovery record keeps all that its link knows.
     WholeRecords,
-    /// Links have the [defaults](crate::defaults) that are safe without any setting.
+    /// Links have the [defaults](crate::defaults) that are safe without any setting, and a promotion can block late.
     SafeDefaults,
 }
 

@@ -34,6 +34,7 @@ const fn for_new_links(key: &'static str) -> Row {
 }
 
 const TABLE: &[Row] = &[
+    for_new_links(Link::READ_ONLY_KEY),
     for_new_links(Link::RECOVERY_RECORD_KEY),
     for_new_links(Link::PURGE_SYNC_KEY),
     for_new_links(Link::DETECT_TOOLS_KEY),
@@ -71,6 +72,7 @@ impl Link {
     pub const DETECT_TOOLS_KEY: &str = "auto.create.mirror.topics.detect.tools";
     pub const CHAINED_KEY: &str = "auto.create.mirror.topics.chained";
     pub const OFFSET_POLICY_KEY: &str = "consumer.offset.sync.policy";
+    pub const BLOCK_WRITES_KEY: &str = "promotion.block.writes";
     pub const REPLICAS_KEY: &str = "mirror.replication.factor";
 
     pub fn is_defaulted(&self, key: &str) -> bool {

@@ -47,8 +47,7 @@ pub const SCHEMA_KEYS: &[&str] = &[
 /// A Connect source needs cuts without an offset sync.
 pub const CUT_KEYS: &[&str] =
     &[Link::CONSISTENCY_KEY, "failover.cut.timeout.ms", "failover.staging.max.bytes"];
-const TOPIC_KEYS: &[&str] =
-    &[Link::AUTO_CREATE_KEY, Link::AUTO_CREATE_FILTERS_KEY, Link::DETECT_TOOLS_KEY];
+const TOPIC_KEYS: &[&str] = &[Link::AUTO_CREATE_KEY, Link::AUTO_CREATE_FILTERS_KEY, Link::DETECT_TOOLS_KEY];
 const COMMON_KEYS: &[&str] =
     &[TOPIC_CONFIGS, "topic.config.sync.ms", "metadata.max.age.ms", Link::PURGE_SYNC_KEY];
 
@@ -105,7 +104,10 @@ impl Link {
         let selects = |switch, filters| is_enabled(configs, switch) && configs.contains_key(filters);
         let lists: [(bool, &[&str]); 9] = [
             // Where the sync is on by default, the way back must also learn that it is off.
-            (self.defaulted.is_some() || selects(Self::OFFSET_SYNC_KEY, Self::GROUP_FILTERS_KEY), OFFSET_KEYS),
+            (
+                self.defaulted.is_some() || selects(Self::OFFSET_SYNC_KEY, Self::GROUP_FILTERS_KEY),
+                OFFSET_KEYS,
+            ),
             (selects(Self::ACL_SYNC_KEY, ACL_FILTERS), ACL_KEYS),
             (is_enabled(configs, LOG_STARTS), LOG_START_KEYS),
             (self.syncs_schemas(), SCHEMA_KEYS),
@@ -116,7 +118,10 @@ impl Link {
             // A restore copies a whole topic again. The other methods were chosen for the other cluster.
             (Self::fills_gaps_by(configs, crate::fillers::FIRST_COPY), &[Self::GAP_FILL_KEY]),
             // A number of replicas was chosen for the other cluster too.
-            (configs.get(Link::REPLICAS_KEY).is_some_and(|value| value.trim().parse::<i16>().is_err()), &[Link::REPLICAS_KEY]),
+            (
+                configs.get(Link::REPLICAS_KEY).is_some_and(|value| value.trim().parse::<i16>().is_err()),
+                &[Link::REPLICAS_KEY],
+            ),
         ];
         let mut reverse = Configs::new();
         for key in lists.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, keys)| keys) {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use settings::link_keys::{
-    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, SCHEMA_SYNC_ENABLE,
-    TOPIC_PREFIX,
+    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, SCHEMA_SYNC_ENABLE, TOPIC_PREFIX,
 };
 use settings::secrets::{HIDDEN, redact};
+use settings::selection::removed_exclusions;
 use settings::validate::lookup::is_registry_key;
 use settings::validate::{SOURCE_CLUSTER, is_bidirectional};
 
@@ -180,7 +180,10 @@ impl Plan {
             step.risk = (deletes_acls(&link.configs) && !deletes_acls(before))
                 .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have")
                 .or(ends_schema_sync
-                    .then_some("the schema sync ends, and the destination's registry becomes writable"));
+                    .then_some("the schema sync ends, and the destination's registry becomes writable"))
+                .or((!removed_exclusions(before, &link.configs).is_empty()).then_some(
+                    "an exclusion ends, so the link copies topics or groups that it has left out",
+                ));
         }
         postponed
     }

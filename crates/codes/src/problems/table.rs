@@ -461,11 +461,11 @@ table! {
          create the grant or the login at the destination. While the source responds, 'lockstep doctor --link LINK' \
          prints the commands that affect nothing else.";
     MirrorWritable(Warning, None) in MirrorWritable:
-        "An ACL that Lockstep has not created allows a user to write to a running mirror. It is a notice if \
-         acl.sync.accepted.differences names the user.",
+        "A user may write to a running mirror, because Lockstep cannot close it or the link has mirror.read.only=false. A \
+         user's own grant is a notice if acl.sync.accepted.differences names the user.",
         "One write fails a partition of the mirror.",
-        "Remove the grant at the destination, or close the mirrors until their stop with 'lockstep link update LINK \
-         --config mirror.read.only=true'.";
+        "Remove the cause at the destination. If that cluster cannot close topics, accept that with 'lockstep link update \
+         LINK --config mirror.read.only=false'.";
     StopNote(Notice, None):
         "A failover has used the last known ACLs or configs of the source.",
         "A later change at the source has not arrived.",

@@ -87,7 +87,10 @@ pub fn change<'a>(
         let may_change_source = api.caller.require_source(&applied.catalog, link).is_ok();
         let as_original = following::of_original(&applied.catalog, link, &altered, may_change_source);
         checked.warnings.extend(as_original.warnings);
-        for action in as_original.actions.into_iter().chain([action]).chain(as_reverse.actions) {
+        let selected_again = selection::forget_deletions(&applied.catalog, link, &altered);
+        for action in
+            as_original.actions.into_iter().chain([action]).chain(as_reverse.actions).chain(selected_again)
+        {
             api.submit(action, options.validate_only).await?;
         }
         if !options.validate_only && !altered.keeps_record() {
@@ -149,7 +152,8 @@ pub fn describe(api: &Api, cluster: &str, link: &str, name: &str) -> ApiResult<R
 
 /// Returns the keys that were set, and the defaults of the other link keys.
 pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
-    let defaults: Vec<_> = link_keys::all().filter_map(|key| Some((key.name, key.text_if_absent()?))).collect();
+    let defaults: Vec<_> =
+        link_keys::all().filter_map(|key| Some((key.name, key.text_if_absent()?))).collect();
     let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
     values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
     values.extend(link.source.as_deref().map(|source| (validate::SOURCE_CLUSTER, (source, true))));

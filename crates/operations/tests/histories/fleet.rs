@@ -108,7 +108,7 @@ impl World {
                 let (mut configs, mut present) = (link.configs.clone(), self.configs(edge, part));
                 present.retain(|key, _| link.id == id || key == link_keys::OFFSET_GROUP_FILTERS.name);
                 configs.extend(present);
-                let expected = link.configs.clone();
+                let expected = link.own_configs();
                 self.apply(Action::AlterLinkConfigs { link: link.id.clone(), expected, configs })?;
             }
         }

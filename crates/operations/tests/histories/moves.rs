@@ -147,7 +147,7 @@ impl World {
         let former = self.former_fleet.iter().flat_map(|former| former.catalog.links.values());
         for id in Vec::from_iter(former.filter(|link| !link.is_taken()).map(|link| link.id.clone())) {
             self.take_over(&id)?;
-            let expected = self.link(&id).configs.clone();
+            let expected = self.link(&id).own_configs();
             let mut configs = expected.clone();
             configs.remove(Link::PAUSED_KEY);
             self.apply(Action::AlterLinkConfigs { link: id, expected, configs })?;

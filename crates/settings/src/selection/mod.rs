@@ -13,7 +13,8 @@ use crate::acl_filters;
 use crate::filters::{FILTERS_MAX, Filter, FilterType, Filters};
 use crate::key::Key;
 use crate::link_keys::{
-    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, GAP_FILL, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE,
+    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS,
+    GAP_FILL, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE,
 };
 use crate::tool_topics;
 use crate::validate::lookup::canonical_name;
@@ -145,6 +146,28 @@ pub fn add_exclusions(configs: &mut BTreeMap<String, String>, other: &BTreeMap<S
             own_json.clone_from(other_json);
         }
     }
+}
+
+/// Returns the exclusions of topics and groups that `before` has and `after` lacks. A copy cannot be recalled, so their
+/// removal needs a confirmation. Filters that include nothing need no exclusion.
+pub fn removed_exclusions(
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Vec<String> {
+    let mut removed = Vec::new();
+    for (key, noun) in [(AUTO_CREATE_FILTERS, "topics"), (OFFSET_GROUP_FILTERS, "groups")] {
+        let [Filters(old), Filters(new)] = [before, after].map(|configs| {
+            let json = key.configured(configs).or(catalog::defaults::of(key.name));
+            json.and_then(|json| Filters::of_key(key.name, json)).unwrap_or_default()
+        });
+        if new.iter().any(|filter| filter.filter_type == FilterType::Include) {
+            let gone = old
+                .iter()
+                .filter(|filter| filter.filter_type == FilterType::Exclude && !new.contains(filter));
+            removed.extend(gone.map(|filter| format!("the {noun} '{}'", filter.shown())));
+        }
+    }
+    removed
 }
 
 /// Names the filters that a list has replaced, for a user who meant to add to them.

@@ -138,7 +138,8 @@ pub fn finish_link(mut draft: Draft) -> Result<(ValidatedConfigs, Option<String>
         && link_keys::OFFSET_SYNC_POLICY.keyword(&draft.configs) == "source"
     {
         let policy = link_keys::OFFSET_SYNC_POLICY.name;
-        let message = format!("{policy}=source would overwrite the commits to sync back; use keep-destination");
+        let message =
+            format!("{policy}=source would overwrite the commits to sync back; use keep-destination");
         draft.problems.add(link_keys::OFFSET_SYNC_BACK_ENABLE.name, message);
     }
     let has_prefix = draft.configs.contains_key(Link::PREFIX_KEY);

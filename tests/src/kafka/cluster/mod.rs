@@ -156,6 +156,9 @@ impl KafkaCluster {
     /// Starts the brokers, and does not wait for them.
     fn launch(config: KafkaConfig, format_arguments: &[String], jvm: Vec<String>) -> Result<KafkaCluster> {
         ensure!(config.brokers > 0, "a cluster needs a broker");
+        if !config.properties.contains_key("authorizer.class.name") {
+            crate::lockstep::opt_outs::accept_open_cluster();
+        }
         let artifacts = Artifacts::ensure(&config.version)?;
         let mut brokers = BTreeMap::new();
         for id in 1..=config.brokers {

@@ -169,7 +169,7 @@ links:
         ensure!(misspelled.code == Some(1) && misspelled.changes.is_empty(), "{misspelled:?}");
 
         // A promotion waits for ten quiet seconds, during which the file turns it into a failover.
-        self.node.cli(&["mirror", "promote", "pay", "--link", LINK, "--yes"])?;
+        self.node.cli(&["mirror", "promote", "pay", "--link", LINK, "--yes", "--wait=false"])?;
         self.apply(&file, "--stop-mirrors --yes", &["promote mirror", "failover mirror"])?;
         self.wait_for_mirrors("west", LINK, &["audit ACTIVE", "orders STOPPED", "pay STOPPED"])?;
         self.apply(&file, "--prune --yes", &["delete mirror"])?;

@@ -78,7 +78,7 @@ fn a_stop_gives_the_end_of_every_partition() {
         let (node, clusters) = start(scenario)?;
         let file = scenario.directory().join("ends.json");
         let flags = format!("--yes --wait=4m -o json --ends {}", file.display());
-        run(&node, 2, &format!("link failover east-west --yes --ends {}", file.display()))?;
+        run(&node, 2, &format!("link failover east-west --yes --wait=false --ends {}", file.display()))?;
         run(&node, 2, &format!("link failover east-west {flags}/missing/file"))?;
         run(&node, 0, &format!("link failover east-west {flags} --dry-run"))?;
         ensure!(!file.exists(), "the file was written without a stop");

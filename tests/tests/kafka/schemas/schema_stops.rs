@@ -22,7 +22,7 @@ fn a_promotion_waits_for_a_full_pass_and_later_schemas_are_only_reported() {
         east.disconnect();
         let last = east.register("orders-value", "last")?;
         east.set_level("bills-value", "FORWARD")?;
-        fixture.run("mirror promote orders --link east-west --yes")?;
+        fixture.run("mirror promote orders --link east-west --yes --wait=false")?;
         link.wait_error(&["source"])?;
         wait_until("the mirror has caught up and names the pass", LIMIT, || {
             let row = fixture.node.mirror_json(WEST, LINK, "orders")?;
@@ -57,7 +57,7 @@ fn a_promotion_waits_for_the_sync_of_another_link() {
         fixture.run("mirror create bills --link second --wait")?;
         fixture.east.disconnect();
         fixture.east.register("bills-value", "last")?;
-        fixture.run("mirror promote bills --link second --yes")?;
+        fixture.run("mirror promote bills --link second --yes --wait=false")?;
         let wait_for = |field: &str, text: &str| {
             wait_until(text, LIMIT, || {
                 let row = fixture.node.mirror_json(WEST, "second", "bills")?;

@@ -33,6 +33,8 @@ use crate::sync::side::Side;
 /// A plan is shown without this check if the destination is slower.
 const PREVIEW_LIMIT: Duration = Duration::from_secs(10);
 
+const ACCEPT: &str = "The link is not PROTECTED until you fix that, or set mirror.read.only=false";
+
 async fn read_facts(
     destination: &Client,
     declared: BTreeSet<String>,
@@ -73,7 +75,7 @@ pub fn preview<'a>(
         };
         let found = within(Side::Destination, PREVIEW_LIMIT, read).await;
         let warnings = found.unwrap_or_else(|failure| vec![stay_open(&failure)]);
-        warnings.iter().map(|warning| format!("on '{}', {warning}", link.destination)).collect()
+        warnings.iter().map(|warning| format!("on '{}', {warning}. {ACCEPT}", link.destination)).collect()
     })
 }
 

@@ -69,11 +69,11 @@ impl LinkTask for ReadOnlyTask {
         }
         match Box::pin(close(attempt, &context.locks.authorizers.destination, topics)).await {
             Ok(plan) if !plan.warnings().is_empty() => {
-                problems.push(Problem::of_link(ProblemKind::Remark, plan.warnings().join(". ")));
+                problems.push(Problem::of_link(ProblemKind::MirrorWritable, plan.warnings().join(". ")));
             }
             Ok(_) | Err(Failure::NotSent) => {}
             Err(failure @ Failure::Refused(_)) => {
-                problems.push(Problem::of_link(ProblemKind::Misconfigured, stay_open(&failure)));
+                problems.push(Problem::of_link(ProblemKind::MirrorWritable, stay_open(&failure)));
             }
             Err(failure) => problems.push(Problem::of_link(ProblemKind::Failed, stay_open(&failure))),
         }

@@ -256,12 +256,14 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
         LinkOperation::Failover => vec![Some(format!("Fail over {route}? Only a revert can undo this."))],
         LinkOperation::Promote(body) if plan.operation.wave => vec![
             Some(format!("Promote a wave of {} of {route}?", counted(plan.topics_total, "topic"))),
-            body.block_writes.then(|| format!("Writes to these topics on '{from}' will fail from now on.")),
+            (body.block_writes == Some(true))
+                .then(|| format!("Writes to these topics on '{from}' will fail from now on.")),
             body.reverse.then(|| format!("Afterwards they follow '{to}'{back}.")),
         ],
         LinkOperation::Promote(body) => vec![
             Some(format!("Promote {route}?")),
-            body.block_writes.then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
+            (body.block_writes == Some(true))
+                .then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
             body.reverse.then(|| format!("Afterwards '{from}' follows '{to}'{back}.")),
             Some("Only a revert can undo this once the mirrors have stopped.".to_owned()),
         ],

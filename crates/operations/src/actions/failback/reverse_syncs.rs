@@ -143,6 +143,13 @@ fn lacking_keys(link: &Link, back: &Link) -> BTreeSet<String> {
     names.filter(|name| wanted.get(name) != back.configs.get(name)).collect()
 }
 
+/// Returns true if `back` would bring home less than `link` has taken away, or keep it less safe.
+pub fn is_weaker(link: &Link, back: &Link) -> bool {
+    SYNCS.iter().any(|sync| sync.runs_on(link) && !sync.runs_on(back))
+        || (link.orders_offsets() && !back.orders_offsets())
+        || !lacking_keys(link, back).is_empty()
+}
+
 /// Returns the command that gives `back` the values of `link` in these keys.
 fn command(link: &Link, back: &Link, keys: &BTreeSet<String>) -> String {
     if back.following.as_ref().is_some_and(|of| of.original == link.id && keys.is_subset(&of.own_keys)) {
@@ -162,7 +169,8 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
     let mut warnings = Vec::new();
     for sync in SYNCS.iter().filter(|sync| sync.runs_on(link) && !sync.runs_on(back)) {
         let LinkSync { subject, consequence, .. } = sync;
-        let flags = flag("cluster", &back.destination) + &flags(link.reverse_values(), sync.keys.iter().copied());
+        let flags =
+            flag("cluster", &back.destination) + &flags(link.reverse_values(), sync.keys.iter().copied());
         warnings.push(format!(
             "{forward} syncs {subject} and {reverse} does not, so {consequence}; turn the sync on with: {}",
             lockstep("link update", &back.name, &flags)

@@ -88,7 +88,7 @@ fn cancel(fixture: &mut Fixture) -> Result<()> {
     wait_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[ARCHIVE]))?;
     // The member keeps the promotion from finishing.
     let member = Member::join(&east, GROUP, ORDERS, &[])?;
-    fixture.cli(&PROMOTE)?;
+    fixture.cli(&[&PROMOTE[..], &["--wait=false"]].concat())?;
     wait_acls(&fixture.east, "DENY", &blocks(&TOPICS))?;
     check_denied(&fixture.east, ORDERS)?;
 
