@@ -311,9 +311,12 @@ impl Catalog {
             skipped: Default::default(),
             is_wave: false,
         };
+        // A late block is the default, so it does not override an operator's choice for the reverse link.
+        let blocks_late = operation.topics.keys().any(|name| self.lacks_late_block(&link.key(name)));
         if kind == (OperationKind::Promotion { blocks_writes: true })
             && self.supports(Feature::ReadOnlyMirrors)
             && let Some(back) = &operation.back
+            && !(blocks_late && self.links[back].configs.contains_key(Link::READ_ONLY_KEY))
         {
             self.link_mut(back)?.configs.insert(Link::READ_ONLY_KEY.to_owned(), "true".to_owned());
         }

@@ -7,6 +7,7 @@ use api_model::{ReplaceCopies, ReplacedCopy};
 use clap::Args;
 
 use super::{Client, Failure, LinkName, Remote, Scope, find, output, print_message};
+use crate::wait_flag::WaitFlag;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

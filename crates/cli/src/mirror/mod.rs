@@ -200,6 +200,8 @@ pub struct TopicSelection {
 struct Reverse {
     #[command(flatten)]
     stop: Stop,
+    #[command(flatten)]
+    block: BlockFlag,
     /// Link in the reverse direction (needed if there are several and none has the same name as --link)
     #[arg(long, value_name = "LINK")]
     back_link: Option<String>,

@@ -337,12 +337,12 @@ table! {
     StepRefused(Error, Incomplete) in StopProblem:
         "The destination has refused the ACLs, configs or offsets of a stopped topic.",
         "The topic is not ready for its clients.",
-        "Remove the cause of a refusal, and repeat the promotion or failover with --wait, for the link or for the \
+        "Remove the cause of a refusal, and repeat the promotion or failover, for the link or for the \
          topic. That finishes the stop, and keeps what has changed since.";
     StepPending(Warning, Incomplete) in StopProblem:
         "The destination has not accepted the ACLs, configs or offsets of a stopped topic yet.",
         "The topic is not ready for its clients.",
-        "Lockstep retries automatically. To wait for that, repeat the promotion or failover with --wait.";
+        "Lockstep retries automatically. To wait for that, repeat the promotion or failover.";
     UncountedLoss(Warning, HidesLoss) in StopProblem:
         "The log ends of a stop do not prove what the topic holds.",
         "More may be missing than the loss counts.",

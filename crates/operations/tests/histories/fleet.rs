@@ -105,7 +105,7 @@ impl World {
                 let Some(link) = links.get(&id).or_else(|| links.get(&back_id(&id))).cloned() else {
                     continue;
                 };
-                let (mut configs, mut present) = (link.configs.clone(), self.configs(edge, part));
+                let (mut configs, mut present) = (link.own_configs(), self.configs(edge, part));
                 present.retain(|key, _| link.id == id || key == link_keys::OFFSET_GROUP_FILTERS.name);
                 configs.extend(present);
                 let expected = link.own_configs();

@@ -146,7 +146,7 @@ fn next_steps(catalog: &Catalog, link: &Link) -> Vec<String> {
     }
     vec![
         format!(
-            "If the source is lost, run 'lockstep link failover {name} --wait'. The loss is unknown without the source."
+            "If the source is lost, run 'lockstep link failover {name}'. The loss is unknown without the source."
         ),
         login,
         format!("To go on mirroring instead of a failover, run 'lockstep link resume {name}'."),

@@ -12,7 +12,6 @@ use catalog::link_operation::{
 use catalog::stop::total_lost;
 use catalog::write_blocks::BlockState;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
-use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
 use super::{has_refusal, overwritten_name, source_name, stop_notice, summary};
