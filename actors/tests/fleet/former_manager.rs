@@ -25,6 +25,11 @@ const ALLOW: i8 = 3;
 /// Starts two nodes, of which node 1 manages the link. An application may write to the topic at both clusters.
 async fn start() -> TestFleet {
     let world = TestFleet::start(2, 1).await;
+    let configs = [(Link::READ_ONLY_KEY.to_owned(), "false".to_owned())].into();
+    world
+        .consensus
+        .apply(Action::AlterLinkConfigs { link: mirror().link, expected: [].into(), configs })
+        .expect("accepted");
     let grant = Acl {
         resource_type: TOPIC_RESOURCE,
         pattern_type: LITERAL,

@@ -26,7 +26,7 @@ fn link(world: &TestFleet) -> Link {
 }
 
 fn set(world: &TestFleet, key: &str, value: &str) {
-    let expected = link(world).configs;
+    let expected = link(world).own_configs();
     let mut configs = expected.clone();
     configs.insert(key.into(), value.into());
     world

@@ -31,6 +31,20 @@ impl FactorRule {
         })
     }
 
+    /// Works like [`Self::read`] for a plan, whose own validation the mutation quota would refuse after another one.
+    pub async fn forecast(link: &Link, destination: &Client, topics: &[&str]) -> Result<Self, Error> {
+        if LinkFactor::from_configs(&link.configs) == Some(LinkFactor::Source)
+            && !topics.is_empty()
+            && let default @ Some(_) = create_topics::described_default_factor(destination).await?
+        {
+            return Ok(Self::Source {
+                brokers: destination.metadata(Some(&[])).await?.brokers.len(),
+                default,
+            });
+        }
+        Self::read(link, destination, topics).await
+    }
+
     /// Returns the factor to request for a mirror of `source`, or `None` for the destination's default.
     pub fn factor(self, source: &TopicMetadata) -> Option<i16> {
         match self {

@@ -111,7 +111,7 @@ impl NewMirrors<'_> {
         let names = drafts.names(|topic| {
             topic.request.replication_factor.is_none().then_some(topic.request.mirror_topic.as_str())
         });
-        let rule = drafts.read_once(replicas::read_rule(link, destination, &names)).await?;
+        let rule = drafts.read_once(replicas::forecast_rule(link, destination, &names)).await?;
         drafts.read_each(|topic| self.validate(topic, rule, &synced)).await;
         if at_destination.capabilities.marker_obstacle().is_some() {
             let samples = Semaphore::new(SAMPLES_AT_ONCE);

@@ -14,8 +14,20 @@ pub(super) async fn read_rule(
     destination: &Client,
     topics: &[&str],
 ) -> Result<FactorRule, PreflightError> {
-    let rule = FactorRule::read(link, destination, topics).await;
-    rule.map_err(|error| unreachable(&format!("source or destination of link '{}'", link.name), &error))
+    FactorRule::read(link, destination, topics).await.map_err(|error| of_link(link, &error))
+}
+
+/// Works like [`read_rule`] for new mirrors, whose factors the plan only shows.
+pub(super) async fn forecast_rule(
+    link: &Link,
+    destination: &Client,
+    topics: &[&str],
+) -> Result<FactorRule, PreflightError> {
+    FactorRule::forecast(link, destination, topics).await.map_err(|error| of_link(link, &error))
+}
+
+fn of_link(link: &Link, error: &kafka::Error) -> PreflightError {
+    unreachable(&format!("source or destination of link '{}'", link.name), error)
 }
 
 /// Returns the factor of a restored topic that had `former` replicas. Only a number on the link lowers it.

@@ -168,7 +168,7 @@ impl Case {
     }
 
     fn set(&mut self, key: &str, value: &str) {
-        let (expected, mut configs) = (self.link().configs.clone(), self.link().configs.clone());
+        let (expected, mut configs) = (self.link().own_configs(), self.link().own_configs());
         configs.insert(key.into(), value.into());
         self.ok(Action::AlterLinkConfigs { link: new_link().id, expected, configs });
     }

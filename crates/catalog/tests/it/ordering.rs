@@ -49,6 +49,7 @@ fn each_skipped_range_withdraws_the_promise() {
         assignment_epoch: *epoch,
         offsets,
     };
+    configure(catalog, "partition");
     assert_eq!(after(catalog, skip(0..1)), Unordered);
     configure(catalog, "ordered");
     let admit = admission(catalog);

@@ -135,11 +135,11 @@ impl World {
             }
             configs.extend([
                 (link_keys::AUTO_CREATE_ENABLE.name, on()),
-                (link_keys::AUTO_CREATE_CHAINED.name, on()),
                 (link_keys::AUTO_CREATE_FILTERS.name, filters("topicFilters", &included, &excluded)),
-                (link_keys::OFFSET_SYNC_ENABLE.name, on()),
                 (link_keys::OFFSET_GROUP_FILTERS.name, filters("groupFilters", "*", &Vec::from_iter(late))),
             ]);
+        } else {
+            configs.push((link_keys::OFFSET_SYNC_ENABLE.name, "false".to_owned()));
         }
         if kind == Kind::Prefixed {
             configs.push((Link::PREFIX_KEY, format!("{}.", from.name())));

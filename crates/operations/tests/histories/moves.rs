@@ -219,8 +219,12 @@ impl World {
         let mut moved = self.copies(&link);
         moved.retain(|(stream, place)| wave.is_none_or(|only| only == *stream && *place.1 == only.name()));
         let topics = wave.map(|stream| vec![stream.name()]);
-        let body =
-            PromoteLink { topics, block_writes: Some(writers == Writers::Blocked), reverse, ..Default::default() };
+        let body = PromoteLink {
+            topics,
+            block_writes: Some(writers == Writers::Blocked),
+            reverse,
+            ..Default::default()
+        };
         let accepted = self.accept(&link, self.plan_promotion(&link, &body));
         // Only a mirror that has skipped history itself refuses the promotion. For any other, the operator heeds the risk.
         let mut mirrors = moved.iter().map(|(_, place)| &link.mirrors[&place.1]);
