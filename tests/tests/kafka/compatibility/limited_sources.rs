@@ -56,7 +56,7 @@ fn a_topic_without_an_id_is_restored_and_deleted() {
         link.source.cluster.with(|state| append(state, "kept", "lost", 2));
         link.destination.cluster.with(|state| append(state, "kept", "new", 5));
         node.cli(&["link", "create", "back", "--source", "old-to", "--destination", "old-from"])?;
-        link.cli(&["mirror", "truncate-and-restore", "kept", "--yes", "--wait"])?;
+        link.cli(&["mirror", "truncate-and-restore", "kept", "--discard", "--yes"])?;
         link.wait_for_equal_ends("kept")?;
         node.cli(&["verify", "--link", "back"])?;
         node.cli(&["mirror", "delete", "kept", "--link", "back", "--delete-topic", "--yes"])?;

@@ -45,9 +45,11 @@ pub fn check_route(api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<()> {
         error
     })?;
     match catalog.source_relay(link) {
-        Some(relay) => {
-            Err(cannot_block(catalog, link, &format!("Lockstep never writes through relay '{relay}'")))
-        }
+        Some(relay) => Err(cannot_block(
+            catalog,
+            link,
+            &format!("it is reached through relay '{relay}', and Lockstep never writes through one"),
+        )),
         None => Ok(()),
     }
 }

@@ -155,7 +155,7 @@ fn promote(fixture: &mut Fixture) -> Result<()> {
     let load = Load::start(&fixture.east, ORDERS)?;
     let member = Member::join(&east, GROUP, ORDERS, &[])?;
     // The second command starts the promotion.
-    for command in [&[&PROMOTE[..], &["--dry-run"]].concat()[..], &PROMOTE] {
+    for command in [&[&PROMOTE[..], &["--dry-run"]].concat(), &[&PROMOTE[..], &["--wait=false"]].concat()] {
         let row = fixture.json(command)?;
         ensure!(
             row["warnings"].to_string().contains("would stay blocked by group 'billing', whose"),

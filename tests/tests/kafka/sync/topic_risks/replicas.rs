@@ -108,7 +108,7 @@ fn restore(node: &Node, east: &str) -> Result<()> {
     wait_healthy(node, "single")?;
     stop(node, "promote", &[("single", None)])?;
     node.cli(&["link", "create", "back", "--source", WEST, "--destination", "east"])?;
-    let restore = || mirror_command(node, &["truncate-and-restore", "single", "--yes"]);
+    let restore = || mirror_command(node, &["truncate-and-restore", "single", "--yes", "--wait=false"]);
     set_factor(node, "back", "3")?;
     check_names_key(restore())?;
     set_factor(node, "back", "source")?;
