@@ -164,7 +164,7 @@ pub fn removed_exclusions(
             let gone = old
                 .iter()
                 .filter(|filter| filter.filter_type == FilterType::Exclude && !new.contains(filter));
-            removed.extend(gone.map(|filter| format!("the {noun} '{}'", filter.shown())));
+            removed.extend(gone.map(|filter| format!("the {noun} {}", filter.shown())));
         }
     }
     removed

@@ -155,7 +155,10 @@ links:
     }
 
     fn stop_and_prune(&self) -> Result<()> {
-        let file = self.file("", "{topic: orders, state: promoted}, {topic: pay, state: failed-over}");
+        // The source has no authorizer.
+        let unblocked = "promotion.block.writes: false";
+        self.apply(&self.file(unblocked, "audit, orders, pay"), "", &["update link"])?;
+        let file = self.file(unblocked, "{topic: orders, state: promoted}, {topic: pay, state: failed-over}");
         for (flags, lacking) in [("--prune --yes", "--stop-mirrors"), ("--prune --stop-mirrors", "--yes")] {
             let refused = self.try_apply(&file, flags, "")?;
             ensure!(refused.code != Some(0) && refused.messages.contains(lacking), "{refused:?}");

@@ -225,7 +225,7 @@ impl Fixture {
         self.wait_for_link("UNKNOWN", "SOURCE_UNAVAILABLE")?;
         self.expect_everywhere(&[UNKNOWN, " ago"])?;
         let status = self.0.node.cli(&["status"])?;
-        let command = format!("  lockstep link failover {LINK} --cluster west --wait");
+        let command = format!("  lockstep link failover {LINK} --cluster west");
         ensure!(status.lines().any(|line| line == command), "no line has only the command: {status}");
         self.0.node.cli(&["mirror", "failover", "--pattern", ".*", "--link", LINK, "--yes", "--wait=90s"])?;
         self.expect(

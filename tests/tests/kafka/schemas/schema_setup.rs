@@ -36,9 +36,9 @@ fn no_registry_is_contacted_until_an_applied_file_turns_the_sync_on() {
         let file = scenario.directory().join("links.yaml");
         let apply = format!("apply --prune --yes -o json -f {}", file.display());
         let exported = fixture.run("export")?;
-        let (head, tail) = exported.split_once("gap.fill").unwrap_or_default();
+        let (head, tail) = exported.split_once("mirror.replication.factor").unwrap_or_default();
         let indent = head.rsplit('\n').next().unwrap_or_default();
-        let keys = ["schema.sync.enable: true", "schema.sync.ms: 200", "gap.fill"];
+        let keys = ["schema.sync.enable: true", "schema.sync.ms: 200", "mirror.replication.factor"];
         fs::write(&file, [head, &keys.join(&format!("\n{indent}")), tail].concat())?;
         fixture.run(&format!("{apply} --dry-run"))?;
         ensure!(west.get("/mode")?["mode"] == "READWRITE", "a dry run has set the mode");

@@ -141,6 +141,8 @@ fn a_failover_waits_for_neither_registry_and_the_destination_is_released_when_it
 fn the_failover_of_a_recovered_link_releases_the_destination() {
     Scenario::share("schema-recovery", |scenario| {
         let mut fixture = Fixture::mirroring(scenario, &["orders"])?;
+        // The first record that the new fleet sees must know the last schema.
+        fixture.run("link update east-west --config recovery.record.enable=false")?;
         let last = fixture.east.register("orders-value", "last")?;
         fixture.wait_copied()?;
         let copied = fixture.west.versions("")?;

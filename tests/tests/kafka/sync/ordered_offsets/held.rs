@@ -58,7 +58,7 @@ impl Case<'_> {
         let east = self.fixture.east.bootstrap();
         create_topic(&east, OTHER_GROUP.input, 1, &[])?;
         write_records(&east, OTHER_GROUP.input, 0, 100, Batching::Large)?;
-        for (group, flags) in [(GROUP, "--all"), (CONTROL, "")] {
+        for (group, flags) in [(GROUP, "--all"), (CONTROL, "--config failover.consistency=partition")] {
             for topic in [group.input, group.output] {
                 create_topic(&east, topic, 1, &[])?;
                 write_records(&east, topic, 0, 100, Batching::Single)?;

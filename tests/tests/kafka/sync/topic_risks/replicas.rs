@@ -56,9 +56,12 @@ fn check_names_key(result: Result<String>) -> Result<()> {
 fn default_factor(node: &Node) -> Result<()> {
     const BOTH: &str = "1 with min.insync.replicas=1 (source: 2 with";
     let plan = mirror_command(node, &["create", "thin", "--dry-run"])?;
-    ensure!(plan.contains(BOTH) && plan.contains(KEY), "{plan}");
+    ensure!(plan.contains("2 with min.insync.replicas=1 (source: 2 with"), "{plan}");
+    set_factor(node, LINK, "1")?;
     mirror_command(node, &["create", "thin"])?;
     mirror_command(node, &["create", "chosen", "--replication-factor", "1"])?;
+    wait_healthy(node, "thin")?;
+    node.cli(&["link", "update", LINK, "--delete-config", KEY])?;
     wait_at_risk(node, "thin", FEWER)?;
     let described = mirror_command(node, &["describe", "thin"])?;
     ensure!(described.contains(BOTH), "{described}");
