@@ -319,7 +319,7 @@ impl Node {
     /// Sets the configs in this order, with one command for each.
     pub fn set_link_configs(&self, link: &str, configs: &[(&str, &str)]) -> Result<()> {
         for (key, value) in configs {
-            self.cli(&["link", "update", link, "--config", &format!("{key}={value}")])?;
+            self.cli(&["link", "update", link, "--yes", "--config", &format!("{key}={value}")])?;
         }
         Ok(())
     }
