@@ -6,7 +6,7 @@ use kafka::{Client, TopicMetadata};
 use settings::link_keys::REPLICATION_FACTOR;
 
 use super::{MirrorPlan, PreflightError, draft, unreachable};
-use crate::lifecycle::create::replicas::FactorRule;
+use crate::lifecycle::create::replicas::{DescribedFactor, FactorRule};
 
 /// Returns the rule by which the set-up would choose the factors of these topics.
 pub(super) async fn read_rule(
@@ -22,8 +22,12 @@ pub(super) async fn forecast_rule(
     link: &Link,
     destination: &Client,
     topics: &[&str],
+    shared: Option<&DescribedFactor>,
 ) -> Result<FactorRule, PreflightError> {
-    FactorRule::forecast(link, destination, topics).await.map_err(|error| of_link(link, &error))
+    let own = DescribedFactor::new();
+    FactorRule::forecast(link, destination, topics, shared.unwrap_or(&own))
+        .await
+        .map_err(|error| of_link(link, &error))
 }
 
 fn of_link(link: &Link, error: &kafka::Error) -> PreflightError {
