@@ -12,5 +12,4 @@ pub mod start_offset;
 pub(crate) mod stop;
 pub(crate) mod transactional_id_refresh;
 
-pub use stop::catch_up::QUIET;
 pub use stop::unread::stalled_groups;

@@ -36,7 +36,6 @@ pub mod terminal;
 #[cfg(test)]
 mod tests;
 mod times;
-mod wait_flag;
 
 use clap::Args;
 

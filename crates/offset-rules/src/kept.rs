@@ -17,8 +17,7 @@ pub fn remark(kept: &[KeptOffset]) -> Option<String> {
     (!causes.is_empty()).then(|| {
         format!(
             "{AHEAD} of the source. {causes}Lockstep rewinds only its own commits. The group follows the source again \
-             after 'lockstep link sync-offsets LINK --reset GROUP'. With the policy no-rewind, it also does so when the source \
-             passes it"
+             when the source passes it, or after 'lockstep link sync-offsets LINK --reset GROUP'"
         )
     })
 }

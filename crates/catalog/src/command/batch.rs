@@ -39,7 +39,6 @@ impl Action {
                 | Self::PauseMirror { .. }
                 | Self::ResumeMirror { .. }
                 | Self::PromoteMirror { .. }
-                | Self::PromoteAndBlock { reversal: None, .. }
                 | Self::CancelPromotion { .. }
                 | Self::FailOverMirror { .. }
                 | Self::FenceMirror { .. }

@@ -10,7 +10,6 @@
 //! - [`unfinished`]: the ACLs, configs and offsets that a stop still owes its topic.
 //! - [`failback`], [`adoption`]: how a topic that already holds records becomes a mirror.
 //! - [`history_skip`]: the partitions that a failback empties instead of copying them again.
-//! - [`defaults`]: the configs that a link has unless somebody sets them.
 //! - [`following`]: the configs that a reverse link takes from its original.
 //! - [`preparation`]: the new mirrors that wait for prepared directories on the brokers.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
@@ -44,7 +43,6 @@ pub mod audit;
 pub mod capabilities;
 mod cluster;
 pub mod cuts;
-pub mod defaults;
 pub mod deleted_topics;
 pub mod events;
 pub mod failback;

@@ -22,10 +22,10 @@ pub type MirrorResults = Received<Vec<AlterMirrorRow>>;
 pub enum MirrorAction<'a> {
     Pause,
     Resume,
-    Promote { block_writes: Option<bool> },
+    Promote,
     CancelPromotion,
     Failover,
-    Reverse { is_paused: bool, back_link: Option<&'a str>, block_writes: Option<bool> },
+    Reverse { is_paused: bool, back_link: Option<&'a str> },
     DismissForeignConfig,
     ClearOverrides { key: Option<&'a str> },
 }
@@ -36,12 +36,12 @@ impl MirrorAction<'_> {
         let (verb, query) = match self {
             Self::Pause => ("pause", query),
             Self::Resume => ("resume", query),
-            Self::Promote { block_writes } => ("promote", query.optional("block_writes", block_writes)),
+            Self::Promote => ("promote", query),
             Self::CancelPromotion => ("promote", query.with("cancel", true)),
             Self::Failover => ("failover", query),
-            Self::Reverse { is_paused, back_link, block_writes } => (
+            Self::Reverse { is_paused, back_link } => (
                 if is_paused { "reverse-and-pause-mirror" } else { "reverse-and-start-mirror" },
-                query.optional("back_link", back_link).optional("block_writes", block_writes),
+                query.optional("back_link", back_link),
             ),
             Self::DismissForeignConfig => ("dismiss-foreign-config", query),
             Self::ClearOverrides { key } => ("clear-overrides", query.optional("key", key)),

@@ -38,8 +38,8 @@ impl FleetKeys {
             }
         }
         for link in applied.catalog.links.values() {
-            let expected = link.own_configs();
-            if let Some(configs) = self.encrypted(&expected).await? {
+            if let Some(configs) = self.encrypted(&link.configs).await? {
+                let expected = link.configs.clone();
                 self.consensus
                     .submit(Action::AlterLinkConfigs { link: link.id.clone(), expected, configs })
                     .await?;

@@ -30,10 +30,7 @@ pub fn filters(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     {
         findings.push(by_name(scope, ResourceType::Topic, &filters, facts));
     }
-    // The default filters cannot be wrong, also if the source has no group.
-    if let Some(settings) = OffsetSettings::of(&scope.link.configs)
-        && !scope.link.is_defaulted(OFFSET_GROUP_FILTERS.name)
-    {
+    if let Some(settings) = OffsetSettings::of(&scope.link.configs) {
         findings.push(by_name(scope, ResourceType::Group, &settings.filters, facts));
     }
     if let Some(settings) = AclSettings::of(&scope.link.configs) {

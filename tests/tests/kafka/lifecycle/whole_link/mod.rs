@@ -2,7 +2,6 @@
 
 mod client_access;
 mod cut_over;
-mod defaults;
 mod fixture;
 mod hidden_names;
 mod producer;
