@@ -109,6 +109,7 @@ pub struct ProbeMemory {
     pub hiding: parking_lot::Mutex<BTreeSet<Acl>>,
     pub refusals: parking_lot::Mutex<BTreeMap<ResourceType, Refusal>>,
     pub source_acls: AclListing,
+    pub destination_acls: AclListing,
 }
 
 /// One refused name for each hidden name or pattern of a list.

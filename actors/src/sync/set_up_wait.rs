@@ -11,6 +11,7 @@ pub enum SetUpWait {
     StartOffsets(String),
     WriteBlock,
     WritePattern(String),
+    Readers(String),
     GroupReset(String),
     Source(Arc<Error>),
     Destination(Arc<Error>),
@@ -63,6 +64,7 @@ impl fmt::Display for SetUpWait {
             Self::WritePattern(why) => {
                 write!(f, "an ACL pattern that allows writes to it to be withdrawn: {why}")
             }
+            Self::Readers(why) => write!(f, "the destination to admit only the source's readers: {why}"),
             Self::GroupReset(why) => write!(f, "its groups at the destination to be reset: {why}"),
             Self::Source(error) => write!(f, "source: {error}"),
             Self::Destination(error) => f.write_str(&with_acl_hint(error)),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use api_model::limits::EXAMPLES_MAX;
 use api_model::text::list;
@@ -31,8 +32,8 @@ pub struct AccessFindings {
     pub unchecked: Vec<String>,
     /// The source's ACLs that reach beyond the link's prefix.
     pub beyond_prefix: Vec<String>,
-    /// The source's grants that also open topics or groups of the destination.
-    pub opened_topics: Vec<String>,
+    /// The differences that lower no protection, such as a pattern that is copied only for each mirror.
+    pub notes: Vec<String>,
 }
 
 impl AccessFindings {
@@ -84,7 +85,7 @@ impl AccessFindings {
             .chain(&self.not_copied)
             .chain(&self.unchecked)
             .chain(&self.beyond_prefix)
-            .chain(&self.opened_topics)
+            .chain(&self.notes)
             .cloned();
         self.grants_message().into_iter().chain(problems).collect()
     }
@@ -108,6 +109,10 @@ pub enum Hold {
     DeniesLocalUser(Acl),
     /// The destination would ignore the address range of the ACL, or of a DENY that limits it.
     UnknownRange,
+    /// The pattern would open this topic, which is the destination's own or comes from elsewhere.
+    OpensTopic(Arc<str>),
+    MayOpenHiddenTopic,
+    CoversNothing,
 }
 
 impl Hold {
@@ -138,6 +143,13 @@ impl fmt::Display for Hold {
                 f,
                 "it would override the destination's own ACL {grant}; narrow it at the source, or create it yourself"
             ),
+            Self::OpensTopic(topic) => write!(f, "it would open topic '{topic}', which does not come from the source"),
+            Self::MayOpenHiddenTopic => {
+                f.write_str("it may open topics of the destination that Lockstep may not describe")
+            }
+            Self::CoversNothing => {
+                f.write_str("it covers no topic that the link selects; to copy it, name its resource in acl.filters")
+            }
             Self::UnknownRange => f.write_str(
                 "the destination ignores the address range of this ACL or of a DENY that limits it; name single \
                  addresses at the source, or upgrade the destination and its metadata.version to Kafka 4.4",

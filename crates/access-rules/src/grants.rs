@@ -1,4 +1,4 @@
-//! Says which topics an ACL applies to, and whether it allows writes to them.
+//! Says which topics an ACL applies to, and whether it allows changes of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,20 +15,34 @@ pub fn is_literal_for(acl: &Acl, topic: &str) -> bool {
     is_literal && &*acl.resource_name == topic && topic != EVERY_NAME
 }
 
-/// Returns a literal copy of the ACL for this topic, if the ACL allows writes to it. A prefixed or wildcard
-/// ACL would also allow writes to every current and future mirror that it matches.
-pub fn narrowed(acl: &Acl, topic: &Arc<str>) -> Option<Acl> {
-    let is_about_it = grants_write(acl) && acl.covers(topic);
-    is_about_it.then(|| Acl {
-        pattern_type: PatternType::Literal,
-        resource_name: topic.clone(),
-        ..acl.clone()
-    })
+/// The operations that change a topic.
+pub const CHANGES: [Operation; 4] =
+    [Operation::Write, Operation::Delete, Operation::Alter, Operation::AlterConfigs];
+
+pub fn is_topic_pattern(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Topic && !is_literal_for(acl, &acl.resource_name)
 }
 
-/// Returns true for a prefixed or wildcard ACL that allows writes, which can also match future mirrors.
-pub fn grants_write_by_pattern(acl: &Acl) -> bool {
-    grants_write(acl) && !is_literal_for(acl, &acl.resource_name)
+pub fn literal_copy(acl: &Acl, topic: &Arc<str>) -> Acl {
+    Acl { pattern_type: PatternType::Literal, resource_name: topic.clone(), ..acl.clone() }
+}
+
+/// Returns a literal copy of the ACL for this topic, if the ACL allows changes of it. A prefixed or wildcard
+/// ACL would also allow them in every current and future mirror that it matches.
+pub fn narrowed(acl: &Acl, topic: &Arc<str>) -> Option<Acl> {
+    (grants_change(acl) && acl.covers(topic)).then(|| literal_copy(acl, topic))
+}
+
+/// Returns true for a prefixed or wildcard ACL that allows changes, which can also match future mirrors.
+pub fn grants_change_by_pattern(acl: &Acl) -> bool {
+    grants_change(acl) && is_topic_pattern(acl)
+}
+
+/// Returns true for the grants that the sync withholds from a mirror. With a copy, one login could destroy both topics.
+pub fn grants_change(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Topic
+        && acl.permission == Permission::Allow
+        && (acl.operation == Operation::All || CHANGES.contains(&acl.operation))
 }
 
 pub fn grants_write(acl: &Acl) -> bool {

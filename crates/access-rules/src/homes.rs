@@ -13,7 +13,7 @@ use catalog::homes::{OwnAcl, OwnResources};
 use catalog::{Catalog, Link};
 use kafka::api::acls::Acl;
 
-use crate::grants::{grants_write, has_same_resource, is_literal_for, range_starts};
+use crate::grants::{grants_change, has_same_resource, is_literal_for, range_starts};
 use crate::mirrors::covers_a_mirror;
 use crate::other_links::{own_denies, own_denies_of};
 use crate::prefix::ResourcePrefixes;
@@ -163,7 +163,7 @@ impl Homes {
         };
         // A write grant that another link takes to the same destination is not meant for the source alone.
         let is_on_other_link = |acl: &Acl| {
-            grants_write(acl)
+            grants_change(acl)
                 && routes
                     .parallel(link)
                     .any(|other| record::state(catalog, &other.id, &binding(acl)).is_some())

@@ -3,6 +3,7 @@
 //!
 //! Each module imports only from those below it. A test checks this.
 //!
+//! - `upgrade` lists the users who keep the access that an older version has given them.
 //! - `way_back` describes what a reverse link carries and what it leaves.
 //! - `own_grants` names the destination's own grants on mirrors while the source cannot be read.
 //! - `inventory` keeps the list of what a destination has of its own.
@@ -10,7 +11,6 @@
 //! - `differences` describes the recorded result of that comparison, without the users whom an operator accepts.
 //! - `stop` decides which ACLs a stop writes.
 //! - `patterns` decides when a prefixed or wildcard write grant arrives or is withdrawn.
-//! - `read_only` decides whom a read-only mirror denies.
 //! - `write_block` decides the steps of a write block.
 //! - `denied_writes` finds the mirrors that a DENY leaves unwritable after their stop.
 //! - `empty_topic` finds the new readers that an empty topic would admit as a mirror.
@@ -19,7 +19,12 @@
 //! - `scope` decides which ACLs to request from the brokers.
 //! - `link` plans one round of a whole link.
 //! - `meaning` adapts a plan to what each ACL means at the destination.
+//! - `revocations` decides whether a list that has lost many ACLs is wrong, and remembers them.
 //! - `plan` decides what to create, delete and record.
+//! - `readers` decides whom a mirror denies, because its source refuses them.
+//! - `read_only` decides whom a read-only mirror denies.
+//! - `moved_users` finds the users of the stopped topics, whom no revocation may lock out.
+//! - `exported` finds the ACLs that left a former source with its clients.
 //! - `own_groups` finds the destination's own groups that a copied grant opens.
 //! - `own_topics` finds the destination's own topics, and the ACLs that must stay off them.
 //! - `homes` finds the ACLs that must not travel on.
@@ -49,6 +54,7 @@ pub mod denied_writes;
 pub mod deny_overlap;
 pub mod differences;
 pub mod empty_topic;
+mod exported;
 pub mod findings;
 #[doc(hidden)]
 pub mod fixture;
@@ -58,6 +64,7 @@ pub mod inventory;
 pub mod link;
 pub mod meaning;
 pub mod mirrors;
+pub mod moved_users;
 pub mod other_links;
 pub mod own_grants;
 pub mod own_groups;
@@ -68,14 +75,17 @@ pub mod plan;
 mod power;
 pub mod prefix;
 pub mod read_only;
+pub mod readers;
 pub mod record;
 pub mod recovery_topics;
+pub mod revocations;
 pub mod scope;
 pub mod settings;
 mod shortcuts;
 pub mod staging;
 pub mod stop;
 mod strangers;
+pub mod upgrade;
 pub mod upstream;
 pub mod visibility;
 pub mod way_back;

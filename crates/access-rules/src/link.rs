@@ -9,18 +9,19 @@ use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 
 use crate::findings::Holds;
-use crate::grants::is_literal_for;
+use crate::grants::{is_literal_for, is_topic_pattern};
 use crate::homes::Homes;
 use crate::meaning::holds::overrides;
 use crate::meaning::{AccessFacts, AccessInput};
 use crate::mirrors::DestinationMirrors;
+use crate::moved_users::MovedUsers;
 use crate::other_links::{read_only_denies, written_by_others};
 use crate::own_topics::OwnTopicInput;
 use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
-use crate::record;
 use crate::settings::AclSettings;
 use crate::upstream::{OriginAcls, origin_acls};
+use crate::{record, revocations};
 
 /// The ACL lists of both clusters, and Lockstep's principals in them.
 pub struct AclLists {
@@ -59,6 +60,10 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
         recorded,
         own_principals,
     };
+    let mirrors = &DestinationMirrors::of(catalog, link);
+    let destination = Authorizer::new(&lists.facts.destination, at_destination);
+    let users = at_destination.iter().chain(recorded.keys());
+    let local = lists.facts.local.iter().filter(|resource| resource.kind == ResourceType::Topic);
     let sync = AclPlanInput {
         at_source: renamed,
         at_destination,
@@ -68,11 +73,18 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
         homes: &Homes::of(catalog, link, settings, renamed),
         own_topics: &own_topics.find(),
         written_by_others: &written_by_others(catalog, link),
-        mirrors: &DestinationMirrors::of(catalog, link),
+        mirrors,
         held: &Holds::new(),
+        adoptable: &BTreeSet::new(),
+        moved_users: &MovedUsers::of(&mirrors.stopped_from_source, &destination, users),
+        local_topics: &local.map(|resource| resource.name.as_str().into()).collect(),
+        kept_users: link.kept_users.as_ref(),
     };
     let source = Authorizer::new(&lists.facts.source, &*at_source);
-    let mut plan = AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan();
+    let (facts, listed) = (&lists.facts, &lists.destination.acls);
+    let mut plan = AccessInput { sync, catalog, link, facts, source: &source, listed }.plan();
+    plan.has_own_grant = revocations::has_own_grant(&lists.source.acls, own_principals);
+    plan.doubt = revocations::doubt(link, &lists.source.acls, own_principals).filter(|_| facts.has_all_acls);
     plan.findings.not_copied.extend(expanded.into_iter().take(EXAMPLES_MAX));
     plan
 }
@@ -93,5 +105,10 @@ pub fn dependent_on_local(
         .create
         .iter()
         .filter(|acl| acl.resource_type == kind && !names_a_mirror(acl) && !is_placeholder(acl));
-    planned.filter(|acl| lists.facts.destination.may_be_open() || may_override(acl)).cloned().collect()
+    let replaced = plan.replaced.keys().filter(|acl| acl.resource_type == kind && is_topic_pattern(acl));
+    planned
+        .filter(|acl| lists.facts.destination.may_be_open() || may_override(acl))
+        .chain(replaced)
+        .cloned()
+        .collect()
 }

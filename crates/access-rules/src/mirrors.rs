@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use catalog::acls::AclState;
 use catalog::routes::Role;
-use catalog::stop::StopKind;
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus};
 use kafka::api::acls::{Acl, ResourceType};
 use kafka::authorizer::Resource;
 
-use crate::grants::{first_matching, grants_write, grants_write_by_pattern, is_literal_for, matching};
+use crate::grants::{
+    first_matching, grants_change, grants_change_by_pattern, grants_write, is_literal_for, matching,
+};
 use crate::record;
-use crate::settings::AclSettings;
+use crate::settings::{AclSettings, WriteOnMirrors};
 
 /// The names of a destination's mirror topics, across all of its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,11 +32,8 @@ pub struct DestinationMirrors {
     pub moved_on: BTreeSet<Arc<str>>,
     /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
-    /// True if a mirror of this link was failed over, and none still runs. Clients may now depend on the
-    /// destination's ACLs, and an ACL that is missing at the source may have been lost instead of revoked.
-    pub has_failed_over: bool,
-    /// The mirrors that other links still run, if this link has failed over.
-    pub running_beside_failover: BTreeSet<Arc<str>>,
+    /// The part of `stopped` that has come from this link's source.
+    pub stopped_from_source: BTreeSet<Arc<str>>,
     /// True if all mirrors of this link have stopped, so that operators now manage access at the destination.
     pub have_clients_moved: bool,
     /// True if the destination has staging topics, or a link that creates them.
@@ -92,17 +90,10 @@ impl DestinationMirrors {
                 .cloned()
                 .collect();
         }
-        let failed_over =
-            |m: &Arc<MirrorTopic>| m.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::FailOver);
-        let kinds = catalog.acls.get(&link.id).into_iter().flat_map(|record| record.stopped.values());
-        all.has_failed_over = link.mirrors.values().any(failed_over)
-            || kinds.into_iter().any(|kind| *kind == StopKind::FailOver);
-        all.has_failed_over &=
-            !link.mirrors.values().any(|mirror| mirror.producer.is_some() && mirror.stop.is_none());
-        if all.has_failed_over {
-            let theirs = catalog.routes().neighbours(link).flat_map(|other| other.mirrors.values());
-            let running = theirs.filter(|mirror| mirror.producer.is_some() && mirror.stop.is_none());
-            all.running_beside_failover = running.map(|mirror| mirror.name.clone()).collect();
+        for sibling in links().filter(|other| other.source_cluster_id == link.source_cluster_id) {
+            let left = catalog.acls.get(&sibling.id).into_iter().flat_map(|record| record.stopped.keys());
+            let stopped = left.chain(sibling.mirrors.keys()).filter(|topic| all.stopped.contains(*topic));
+            all.stopped_from_source.extend(stopped.cloned());
         }
         let had_mirrors = !link.mirrors.is_empty()
             || catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty());
@@ -115,9 +106,9 @@ impl DestinationMirrors {
         self.mirrored.contains(topic) || self.stopped.contains(topic)
     }
 
-    /// Returns a mirror that is not STOPPED and to which the ACL allows writes.
+    /// Returns a mirror that is not STOPPED and that the ACL allows to change.
     pub fn writable_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
-        grants_write(acl).then(|| first_matching(&self.mirrored, acl)).flatten()
+        grants_change(acl).then(|| first_matching(&self.mirrored, acl)).flatten()
     }
 
     /// Returns a fenced or stopped mirror that the ACL applies to. The sync leaves such an ACL alone, because
@@ -126,27 +117,26 @@ impl DestinationMirrors {
         first_matching(&self.stopped, acl)
     }
 
-    /// Returns a stopped topic that keeps the sync from changing a pattern which applies to a running mirror too.
-    pub fn stopped_beside_running(&self, acl: &Acl) -> Option<&Arc<str>> {
-        let stopped = self.stopped_mirror(acl)?;
-        matching(&self.mirrored, acl).any(|topic| !self.stopped.contains(topic)).then_some(stopped)
+    /// Returns a mirror that the ACL applies to, and that is not fenced.
+    pub fn running_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        matching(&self.mirrored, acl).find(|topic| !self.stopped.contains(*topic))
+    }
+
+    /// Works like [`Self::writable_mirror`] if the link withholds such ACLs.
+    pub fn exposed_mirror(&self, acl: &Acl, settings: &AclSettings) -> Option<&Arc<str>> {
+        self.writable_mirror(acl).filter(|_| settings.write_on_mirrors == WriteOnMirrors::AtStop)
     }
 
     /// Returns true for a write pattern that covers a topic which clients have used in this cluster. They may also use
     /// the pattern's other topics.
     pub fn has_served_clients(&self, acl: &Acl) -> bool {
-        grants_write_by_pattern(acl)
+        grants_change_by_pattern(acl)
             && (self.stopped_mirror(acl).is_some() || first_matching(&self.former_sources, acl).is_some())
     }
 
     /// Returns true if the ACL is a literal ACL for a fenced or stopped mirror.
     pub fn is_for_stopped_mirror(&self, acl: &Acl) -> bool {
         is_literal_for(acl, &acl.resource_name) && self.stopped.contains(&acl.resource_name)
-    }
-
-    /// Returns true if the ACL is a literal ACL for a mirror that another link runs after this link's failover.
-    pub fn is_for_mirror_of_neighbour(&self, acl: &Acl) -> bool {
-        is_literal_for(acl, &acl.resource_name) && self.running_beside_failover.contains(&acl.resource_name)
     }
 
     /// Returns true if the ACL allows writes to one running mirror and applies to no other topic.
@@ -156,7 +146,7 @@ impl DestinationMirrors {
 
     /// Returns true if the ACL allows writes to a topic that is about to become a mirror again.
     pub fn opens_pending_failback(&self, acl: &Acl) -> bool {
-        grants_write(acl) && first_matching(&self.pending_failbacks, acl).is_some()
+        grants_change(acl) && first_matching(&self.pending_failbacks, acl).is_some()
     }
 
     /// Returns true if the ACL is a literal ACL for a mirror that is fenced but not STOPPED yet.
@@ -206,6 +196,7 @@ pub fn has_new_mirror(now: &Link, before: &Link) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use catalog::stop::StopKind;
     use data_path::support::fixture;
 
     use super::*;
@@ -244,6 +235,8 @@ mod tests {
         for (text, expected) in [
             ("WRITE TOPIC LITERAL orders", Some("orders")),
             ("ALL TOPIC LITERAL orders", Some("orders")),
+            ("DELETE TOPIC LITERAL orders", Some("orders")),
+            ("ALTER_CONFIGS TOPIC LITERAL orders", Some("orders")),
             ("WRITE TOPIC LITERAL *", Some("orders")),
             ("WRITE TOPIC PREFIXED team-", Some("team-a")),
             ("WRITE TOPIC PREFIXED team-a", Some("team-a")),
@@ -310,18 +303,17 @@ mod tests {
         let (catalog, link) = with_stopped_records(&[("gone", StopKind::Promote)], &["here"]);
         let mirrors = DestinationMirrors::of(&catalog, &link);
         assert!(mirrors.stopped_mirror(&allow("READ TOPIC LITERAL gone")).is_some());
-        assert_eq!((mirrors.stopped_unnamed, mirrors.has_failed_over), (3, false));
+        assert_eq!(mirrors.stopped_unnamed, 3);
         let (catalog, link) = with_stopped_records(&[("here", StopKind::Promote)], &["here"]);
         assert!(DestinationMirrors::of(&catalog, &link).stopped.is_empty(), "it is a mirror again");
     }
 
     #[test]
-    fn the_failover_of_a_deleted_mirror_counts_only_for_its_own_link() {
-        let (mut catalog, link) = with_stopped_records(&[("gone", StopKind::FailOver)], &[]);
-        assert!(!DestinationMirrors::of(&catalog, &link).has_failed_over);
-        let record = catalog.acls.values().next().cloned().expect("one");
-        catalog.acls.insert(link.id.clone(), record);
-        assert!(DestinationMirrors::of(&catalog, &link).has_failed_over);
+    fn only_the_stops_of_links_from_the_same_source_have_moved_its_clients() {
+        let (catalog, mut link) = with_stopped_records(&[("gone", StopKind::FailOver)], &[]);
+        assert_eq!(DestinationMirrors::of(&catalog, &link).stopped_from_source.len(), 1);
+        link.source_cluster_id = "elsewhere".into();
+        assert!(DestinationMirrors::of(&catalog, &link).stopped_from_source.is_empty());
     }
 
     #[test]

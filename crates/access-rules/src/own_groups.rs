@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use api_model::limits::EXAMPLES_MAX;
 use api_model::text::capped;
 use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link};
@@ -13,7 +14,7 @@ use kafka::api::groups::GroupOffsets;
 use kafka::authorizer::Resource;
 
 use crate::findings::named;
-use crate::own_topics::{self, PATTERNS_NAMED_MAX};
+use crate::own_topics;
 use crate::record::from_binding;
 
 /// Returns false if the destination is known to have no topic that such a group could read. The list of a link with a
@@ -66,7 +67,7 @@ pub fn describe(copied: &BTreeSet<Acl>, own_groups: &BTreeSet<String>) -> Vec<St
         ))
     };
     let all = copied.iter().filter(|acl| is_group_grant(acl)).filter_map(describe);
-    capped(all, PATTERNS_NAMED_MAX, |more| {
+    capped(all, 3 * EXAMPLES_MAX, |more| {
         format!("{more} more of the source's grants also open groups that the destination already has")
     })
 }

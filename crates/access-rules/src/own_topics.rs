@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api_model::limits::EXAMPLES_MAX;
 use catalog::acls::AclState;
 use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link};
@@ -14,8 +13,7 @@ use kafka::api::acls::{Acl, Permission};
 use kafka::authorizer::overlap;
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
-use crate::findings::named;
-use crate::grants::{Topics, applying_to, grants_write, is_literal_for, is_lockstep_topic, matching};
+use crate::grants::{Topics, applying_to, grants_write, is_literal_for, is_lockstep_topic};
 use crate::record::RecordedAcls;
 use crate::settings::AclSettings;
 use crate::strangers::other_route;
@@ -24,8 +22,9 @@ use crate::strangers::other_route;
 pub type ReadTopics = BTreeMap<Arc<str>, OwnTopic>;
 
 /// What happens to an ACL that the link has copied onto an own topic before it knew better.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EarlierCopy {
+    #[default]
     Withdrawn,
     /// The topic may have been a mirror, so its users may depend on the copy.
     Reported,
@@ -57,8 +56,10 @@ pub struct OwnTopicInput<'a> {
 
 #[derive(Clone, Debug, Default)]
 pub struct OwnTopics {
-    /// The own topics that are known to have records.
-    pub used: Topics,
+    /// The own topics that no pattern may open. They include the empty ones, which may get records at any time.
+    pub all: Topics,
+    /// The fate of an earlier copy, unless its topic calls for another.
+    pub usual: EarlierCopy,
     /// The source's literal ACLs that the link must not copy.
     pub kept_off: BTreeMap<Acl, KeptOff>,
 }
@@ -110,7 +111,11 @@ impl OwnTopicInput<'_> {
                 kept_off.extend(found.map(|found| (acl.clone(), found)));
             }
         }
-        OwnTopics { used, kept_off }
+        // What the destination has got since a stop may belong to the moved clients.
+        let read = self.read.keys().filter(|_| !self.has_moved_clients());
+        let all = link.homes.own.iter().flat_map(|own| own.topics.keys()).chain(read);
+        let all = all.filter(|topic| !is_lockstep_topic(topic) && !catalog.routes().was_mirror(link, topic));
+        OwnTopics { all: all.cloned().collect(), usual, kept_off }
     }
 
     /// Returns `None` unless the topic of this literal ACL is the destination's own.
@@ -157,10 +162,14 @@ impl OwnTopicInput<'_> {
         self.read.get(topic).or_else(listed).copied()
     }
 
-    fn usual_fate(self) -> EarlierCopy {
+    fn has_moved_clients(self) -> bool {
         let routes = self.catalog.routes();
+        routes.parallel(self.link).chain([self.link]).any(|link| routes.has_stopped_mirror(link))
+    }
+
+    fn usual_fate(self) -> EarlierCopy {
         // Moved clients also use topics that never were mirrors, such as those that they recreate.
-        if routes.parallel(self.link).chain([self.link]).any(|link| routes.has_stopped_mirror(link)) {
+        if self.has_moved_clients() {
             return EarlierCopy::Kept;
         }
         match &self.link.homes.own {
@@ -225,34 +234,6 @@ impl KeptOff {
         }
     }
 }
-
-impl OwnTopics {
-    /// Describes the prefixed and wildcard grants among `copied` that cover an own topic.
-    pub fn describe_patterns<'a>(&self, copied: impl Iterator<Item = &'a Acl>) -> Vec<String> {
-        let patterns = copied
-            .filter(|acl| acl.permission == Permission::Allow && !is_literal_for(acl, &acl.resource_name));
-        let mut covering = patterns.filter(|acl| matching(&self.used, acl).next().is_some());
-        let describe = |acl: &Acl| {
-            let topics = Vec::from_iter(matching(&self.used, acl).map(|topic| format!("'{topic}'")));
-            format!(
-                "the source's {acl} also opens topics that are the destination's own: {}; to keep them closed, add a DENY \
-                 there, or narrow acl.filters",
-                named(&topics)
-            )
-        };
-        let mut lines = Vec::from_iter(covering.by_ref().take(PATTERNS_NAMED_MAX).map(describe));
-        let more = covering.count();
-        if more > 0 {
-            lines.push(format!(
-                "{more} more of the source's patterns also open topics that are the destination's own"
-            ));
-        }
-        lines
-    }
-}
-
-/// Each of these patterns has a line in a plan.
-pub(crate) const PATTERNS_NAMED_MAX: usize = 3 * EXAMPLES_MAX;
 
 const KEPT: &str =
     "is kept on a topic that is no mirror, because the source's clients may be using that topic";

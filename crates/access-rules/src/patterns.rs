@@ -14,7 +14,7 @@ use kafka::authorizer::{Authorizer, Resource, host};
 use settings::link_keys::ACL_SYNC_MODE;
 
 use crate::deny_overlap::{MissingDenies, blocked_remark};
-use crate::grants::{Topics, covers_any, is_lockstep_topic, matching, narrowed};
+use crate::grants::{Topics, covers_any, grants_write, is_lockstep_topic, matching, narrowed};
 use crate::mirrors::DestinationMirrors;
 use crate::record;
 use crate::settings::{AclSettings, WriteOnMirrors};
@@ -183,7 +183,9 @@ pub fn of_stopped_topics(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
 /// sync is turned off.
 pub fn created(catalog: &Catalog, link: &Link) -> Vec<Acl> {
     let mut patterns = record::write_patterns(catalog, &link.id);
-    patterns.retain(|_, state| *state != AclState::Withheld);
+    patterns.retain(|acl, state| {
+        *state != AclState::Withheld && (grants_write(acl) || !link.keeps_access_of(&acl.principal))
+    });
     if patterns.is_empty() || !AclSettings::configured(&link.configs).withdraws_writes() {
         return Vec::new();
     }

@@ -1,22 +1,26 @@
 //! Decides which ACLs of a link to create, delete and record (CT-7). The planner does no I/O.
 
+mod removal;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
 use settings::link_keys;
 
 use crate::deny_overlap::MissingDenies;
-use crate::findings::{AccessFindings, Holds};
-use crate::grants::{applying_to, grants_write_by_pattern, narrowed};
+use crate::findings::{AccessFindings, Hold, Holds};
+use crate::grants::{Topics, applying_to, grants_change_by_pattern, grants_write, narrowed};
 use crate::homes::{self, Homes};
 use crate::mirrors::DestinationMirrors;
+use crate::moved_users::MovedUsers;
 use crate::own_topics::{EarlierCopy, KeptOff, OwnTopics};
 use crate::placeholder::is_placeholder;
 use crate::power;
+use crate::readers::ReaderPlan;
 use crate::record::RecordedAcls;
 use crate::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
 use crate::{recovery_topics, staging};
@@ -41,6 +45,13 @@ pub struct AclPlanInput<'a> {
     pub mirrors: &'a DestinationMirrors,
     /// The ACLs that would do harm at the destination.
     pub held: &'a Holds,
+    /// The destination's grants that count as the link's once the source has them too.
+    pub adoptable: &'a BTreeSet<Acl>,
+    pub moved_users: &'a MovedUsers,
+    /// The destination's topics that are no mirrors. They are listed only if a plan replaces a pattern.
+    pub local_topics: &'a Topics,
+    /// See [`catalog::Link::kept_users`].
+    pub kept_users: Option<&'a BTreeSet<Arc<str>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +63,15 @@ pub struct AclPlan {
     pub delete: BTreeSet<Acl>,
     /// The ACLs that are deleted or dropped from the record because the source no longer has them.
     pub gone: BTreeSet<Acl>,
+    /// The part of `gone` that the source itself had, and that the sync has not derived.
+    pub revoked: BTreeSet<Acl>,
+    /// The ACLs in `delete` that moved clients may depend on, each with the literal copies that must exist before.
+    pub replaced: BTreeMap<Acl, BTreeSet<Acl>>,
+    /// The reason why the source's list may be wrong.
+    pub doubt: Option<&'static str>,
+    /// True if the source lists a grant on topics for Lockstep.
+    pub has_own_grant: bool,
+    pub readers: ReaderPlan,
     /// The written ACLs that are recorded as withheld, because the destination does not list them. If that list is stale,
     /// the ACL stays and no longer counts as Lockstep's.
     pub disowned: BTreeSet<Acl>,
@@ -128,10 +148,10 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
     let present = at_source.intersection(at_destination).filter(|acl| acl.permission == Permission::Deny);
     plan.present_denies = present.filter(|acl| !missing.contains(*acl)).cloned().collect();
     plan.missing_denies = missing;
+    plan.revoked = plan.gone.clone();
     plan
 }
 
-const GONE: &str = "the source does not have it";
 const REVOKED_AFTER_MOVE: &str =
     "was revoked at the destination after the link's mirrors stopped: revoke it at the source too";
 const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not match acl.filters";
@@ -256,7 +276,7 @@ impl AclPlanInput<'_> {
         let withheld = self.at_source.iter().filter(|acl| match self.desired_state(acl) {
             DesiredState::Withheld(_) => true,
             // The pattern may still arrive.
-            DesiredState::Skipped(_) => grants_write_by_pattern(acl),
+            DesiredState::Skipped(_) => grants_change_by_pattern(acl),
             _ => false,
         });
         withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
@@ -280,25 +300,31 @@ impl AclPlanInput<'_> {
         }
         if let Some(topic) = self.exposed_mirror(acl) {
             return DesiredState::Withheld(format!(
-                "allows writes to mirror topic '{topic}': it is withheld until the promotion or failover"
+                "allows {} mirror topic '{topic}': it is withheld until the promotion or failover",
+                if grants_write(acl) { "writes to" } else { "changes of" }
             ));
         }
-        match self.mirrors.stopped_mirror(acl) {
-            Some(topic) => DesiredState::Skipped(format!(
+        match (self.held.get(acl), self.mirrors.stopped_mirror(acl)) {
+            (Some(hold @ Hold::OpensTopic(_)), _) | (Some(hold), None) => {
+                DesiredState::Withheld(format!("is held back, because {hold}"))
+            }
+            (_, Some(topic)) => DesiredState::Skipped(format!(
                 "applies to mirror topic '{topic}', which has stopped: create it manually if it is needed \
                  at the destination"
             )),
-            None => match self.held.get(acl) {
-                Some(hold) => DesiredState::Withheld(format!("is held back, because {hold}")),
-                None => DesiredState::Wanted,
-            },
+            (None, None) => DesiredState::Wanted,
         }
     }
 
-    /// Returns a mirror to which the ACL would allow writes, if such ACLs are withheld on this link.
-    fn exposed_mirror(&self, acl: &Acl) -> Option<&str> {
-        let withholds = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
-        self.mirrors.writable_mirror(acl).filter(|_| withholds).map(|topic| &**topic)
+    fn exposed_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        self.mirrors.exposed_mirror(acl, self.settings)
+    }
+
+    /// Returns true for a grant on a mirror that version 0.5.0 has copied, because it withheld only WRITE and ALL.
+    fn is_kept_from_upgrade(&self, acl: &Acl) -> bool {
+        self.exposed_mirror(acl).is_some()
+            && !grants_write(acl)
+            && self.kept_users.is_none_or(|users| users.contains(&acl.principal))
     }
 }
 
@@ -326,6 +352,9 @@ impl AclPlan {
             // The ACL was absent when it was recorded as intended and no broker rejected it, so Lockstep
             // created it.
             (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
+            (None | Some(AclState::Withheld), true) if input.adoptable.contains(acl) => {
+                self.record(acl, Some(AclState::Written))
+            }
             (Some(AclState::Withheld), true) => self.record(acl, None),
             // Record it for this link too. The other link's source may revoke it while this link's source
             // still has it.
@@ -364,9 +393,15 @@ impl AclPlan {
 
     fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
         match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Written), true) if input.is_kept_from_upgrade(acl) => {
+                let remark = format!("is kept from before the upgrade until you delete it; {why}");
+                self.remarks.insert(acl.clone(), remark);
+            }
             (Some(AclState::Written), true) => self.delete(input, acl, &why),
             // The ACL was absent when Lockstep sent its request, so it is Lockstep's. The next round deletes it.
-            (Some(AclState::Intended), true) if input.opens_one_mirror(acl) => {
+            (Some(AclState::Intended), true)
+                if input.opens_one_mirror(acl) || input.held.contains_key(acl) =>
+            {
                 self.record(acl, Some(AclState::Written))
             }
             (state, is_present) => {
@@ -394,7 +429,7 @@ impl AclPlan {
         let withholds = input.settings.write_on_mirrors == WriteOnMirrors::AtStop;
         // A failover cannot query the source, so record DENY ACLs and the write ACLs that a new mirror may
         // need.
-        let is_needed = acl.permission == Permission::Deny || (withholds && grants_write_by_pattern(acl));
+        let is_needed = acl.permission == Permission::Deny || (withholds && grants_change_by_pattern(acl));
         let is_kept = is_needed && !is_present && is_bounded(acl);
         match state {
             Some(AclState::Withheld) if is_kept => {}
@@ -416,90 +451,8 @@ impl AclPlan {
         }
     }
 
-    fn remove(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
-        let state = input.recorded.get(acl);
-        match (state, input.at_destination.contains(acl)) {
-            // A withdrawal may still wait for the broker to list this copy.
-            (Some(AclState::Written), false)
-                if !input.mirrors.contains(&acl.resource_name) && input.replaces_pattern(acl) => {}
-            (Some(AclState::Withheld), _) | (Some(_), false) => {
-                self.record(acl, None);
-                if input.is_gone(acl) {
-                    self.gone.insert(acl.clone());
-                }
-            }
-            (Some(AclState::Written), true) if input.settings.is_outside_prefix(acl) => {
-                self.delete(input, acl, "it applies to no topic of the link");
-            }
-            // A stop derived the ACL from a pattern, and the filters may select only that pattern.
-            (Some(AclState::Written), true)
-                if input.opens_one_mirror(acl)
-                    && input.is_syncable(acl)
-                    && !input.at_source.contains(acl) =>
-            {
-                self.delete(input, acl, "its topic is a mirror");
-            }
-            (Some(_), true) if input.replaces_pattern(acl) => {}
-            (Some(AclState::Written), true)
-                if input.homes.detoured.contains(acl) && input.settings.selects(acl) =>
-            {
-                self.delete(input, acl, "it has come on a detour through other links");
-            }
-            // An ACL that no longer matches the filters is left unchanged.
-            (_, true) if !input.is_selected(acl) => {}
-            (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {
-                let why = "is not known to have been written by Lockstep, whose request had no confirmed result: \
-                     delete it manually";
-                self.remarks.insert(acl.clone(), format!("{GONE}, but it is kept: it {why}"));
-            }
-            (_, true) => self.delete(input, acl, GONE),
-            (None, false) => {}
-        }
-    }
-
     fn record(&mut self, acl: &Acl, state: Option<AclState>) {
         self.record.insert(acl.clone(), state);
-    }
-
-    fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
-        let stopped_topic = input.mirrors.stopped_mirror(acl);
-        // No client of a topic that was failed over depends on an ACL that concerns only another, running mirror.
-        let failed_over = input.mirrors.has_failed_over
-            && !input.is_left_from_stop(acl)
-            && !input.mirrors.is_for_mirror_of_neighbour(acl);
-        let kept = match (stopped_topic, input.settings.mode, failed_over) {
-            (Some(topic), ..) => format!("it applies to mirror topic '{topic}', which has stopped"),
-            (_, AclSyncMode::Additive, _) => "acl.sync.mode is additive".to_owned(),
-            (_, _, true) => {
-                "nothing is deleted while a mirror of the link was failed over and has not been restored"
-                    .to_owned()
-            }
-            (None, AclSyncMode::Owned | AclSyncMode::Mirror, false) => {
-                if input.written_by_others.contains(acl) && input.exposed_mirror(acl).is_none() {
-                    self.record(acl, None);
-                    self.left_to_others.insert(acl.clone());
-                } else {
-                    self.delete.insert(acl.clone());
-                }
-                if input.is_gone(acl) {
-                    self.gone.insert(acl.clone());
-                }
-                return;
-            }
-        };
-        let message = format!("{why}, but it is kept: {kept}");
-        // In additive mode the operator chose to keep ACLs, so that is not an error.
-        match input
-            .exposed_mirror(acl)
-            .filter(|_| stopped_topic.is_some() || input.settings.mode != AclSyncMode::Additive)
-        {
-            Some(topic) => {
-                let error_text =
-                    format!("it allows writes to mirror topic '{topic}': delete it manually; {message}");
-                self.errors.insert(acl.clone(), error_text);
-            }
-            None => drop(self.remarks.insert(acl.clone(), message)),
-        }
     }
 }
 
@@ -519,23 +472,44 @@ impl AclPlan {
         self.disowned.retain(|acl| other.contains(acl));
         self.delete.retain(|acl| other.contains(acl));
         self.gone.retain(|acl| other.contains(acl));
+        self.revoked.retain(|acl| other.contains(acl));
+        self.replaced.retain(|acl, _| other.contains(acl));
     }
 
-    /// Cancels the removal of all ACLs that the source lacks, if they exceed `percent_max` of the link's
-    /// ACLs. Such a list may be wrong, and only an operator can judge that. Returns an error message if the
-    /// guard applied.
-    pub fn guard_mass_deletion(&mut self, percent_max: usize) -> Option<String> {
-        let (gone, total) = (self.gone.len(), self.total);
-        if !is_mass_removal(gone, total, percent_max) {
+    /// Returns the number of revoked ACLs, and the number of the link's ACLs without the other gone ones.
+    fn loss(&self) -> (usize, usize) {
+        (self.revoked.len(), (self.total + self.revoked.len()).saturating_sub(self.gone.len()))
+    }
+
+    pub fn is_mass_removal(&self, settings: &AclSettings) -> bool {
+        let (revoked, total) = self.loss();
+        is_mass_removal(revoked, total, settings.delete_max_percent)
+    }
+
+    /// Returns true if only an operator can judge whether the source's list is right.
+    pub fn is_guarded(&self, settings: &AclSettings) -> bool {
+        self.is_mass_removal(settings) && (settings.is_delete_max_set || self.doubt.is_some())
+    }
+
+    /// Cancels everything that follows from the loss of ACLs at the source, if the plan is guarded. Returns the error.
+    pub fn guard_mass_deletion(&mut self, settings: &AclSettings) -> Option<String> {
+        if !self.is_guarded(settings) {
             return None;
         }
+        let (revoked, total) = self.loss();
         self.record.retain(|acl, state| state.is_some() || !self.gone.contains(acl));
         self.delete.retain(|acl| !self.gone.contains(acl));
+        self.replaced.retain(|acl, _| !self.gone.contains(acl));
+        self.readers.missing.clear();
         self.gone.clear();
+        let why = match self.doubt {
+            Some(doubt) => format!("its list {doubt}"),
+            None => format!("that is more than {} percent", settings.delete_max_percent),
+        };
         Some(format!(
-            "the source no longer has {gone} of the link's {total} ACLs, which is more than {percent_max} \
-             percent, so none of them is deleted or dropped from the record. If this is intended, raise {} \
-             until they are deleted",
+            "the source no longer has {revoked} of the link's {total} ACLs, and {why}, so none of them is deleted or \
+             dropped from the record. 'lockstep doctor' prints the commands that restore them. If this is intended, \
+             raise {} until they are deleted",
             link_keys::ACL_DELETE_MAX_PERCENT
         ))
     }

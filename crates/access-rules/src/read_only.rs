@@ -30,6 +30,8 @@ pub fn deny(writer: &DeniedWriter) -> Acl {
         operation: match writer.denial {
             Denial::Writes => Operation::Write,
             Denial::Everything => Operation::All,
+            Denial::Reads | Denial::RevokedReads => Operation::Read,
+            Denial::Describes => Operation::Describe,
         },
         permission: Permission::Deny,
     }
@@ -153,7 +155,7 @@ impl Facts {
 pub fn needs(denial: Denial, acl: &Acl) -> bool {
     match denial {
         Denial::Writes => grants_write(acl),
-        Denial::Everything => {
+        Denial::Everything | Denial::Reads | Denial::RevokedReads | Denial::Describes => {
             acl.resource_type == ResourceType::Topic
                 && acl.permission == Permission::Allow
                 && concerns(acl, Operation::Read)
@@ -168,11 +170,17 @@ pub fn declared_principals(catalog: &Catalog, link: &Link) -> BTreeSet<String> {
     declared
 }
 
-/// Returns the link's placed ACLs on the selected topics.
+pub fn is_placed(catalog: &Catalog, link: &Link, writer: &DeniedWriter) -> bool {
+    let recorded = catalog.deny(&link.destination_cluster_id, writer);
+    recorded.is_some_and(|deny| deny.link == link.id && deny.state == DenyState::Placed)
+}
+
+/// Returns the link's placed ACLs on the selected topics, without those that outlast their mirrors.
 pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) -> Vec<DeniedWriter> {
     catalog
         .denied_writers(link)
         .filter(|(writer, state)| *state == DenyState::Placed && selects(&writer.topic))
+        .filter(|(writer, _)| writer.denial != Denial::RevokedReads)
         .map(|(writer, _)| writer.clone())
         .collect()
 }

@@ -6,7 +6,7 @@ use catalog::acls::{AclBinding, AclChange, AclState};
 use catalog::{Catalog, LinkId};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
-use crate::grants::{grants_write, has_same_resource, range_starts};
+use crate::grants::{grants_change, has_same_resource, range_starts};
 
 pub fn recorded(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
     let acls = catalog.acls.get(link).into_iter().flat_map(|record| &record.acls);
@@ -27,7 +27,7 @@ pub fn write_patterns(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
     let records = catalog.acls.get(link).into_iter();
     let patterns = records.flat_map(|record| record.topic_patterns());
     let patterns = patterns.filter_map(|(acl, state)| Some((from_binding(acl)?, *state)));
-    patterns.filter(|(acl, _)| grants_write(acl)).collect()
+    patterns.filter(|(acl, _)| grants_change(acl)).collect()
 }
 
 /// Returns the recorded ACLs that apply to one topic, without a pass over all others.

@@ -4,11 +4,10 @@
 //! operation that can change or remove a record, like the guards in [`crate::staging`].
 
 use catalog::ownership::RECORD_PREFIX;
-use kafka::api::acls::Operation::{self, Alter, AlterConfigs, Delete, Write};
-use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{EVERY_PRINCIPAL, overlap};
 
-const CHANGES: [Operation; 4] = [Write, Delete, Alter, AlterConfigs];
+use crate::grants::CHANGES;
 
 fn deny_for(acl: &Acl, operation: Operation) -> Acl {
     Acl {

@@ -39,6 +39,8 @@ pub struct AclSettings {
     pub mode: AclSyncMode,
     /// The largest percentage of the link's ACLs that may be deleted at once.
     pub delete_max_percent: usize,
+    /// False if that limit applies only to a list that may be wrong.
+    pub is_delete_max_set: bool,
     pub write_on_mirrors: WriteOnMirrors,
     /// Lockstep's configured principals, for brokers that have their own principal mapping rules.
     pub own_principals: BTreeSet<String>,
@@ -69,6 +71,7 @@ impl AclSettings {
                 _ => AclSyncMode::Owned,
             },
             delete_max_percent: link_keys::ACL_DELETE_MAX_PERCENT.number(configs) as usize,
+            is_delete_max_set: link_keys::ACL_DELETE_MAX_PERCENT.configured(configs).is_some(),
             write_on_mirrors: match link_keys::ACL_WRITE_ON_MIRRORS.keyword(configs) {
                 "copy" => WriteOnMirrors::Copy,
                 _ => WriteOnMirrors::AtStop,

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use catalog::acls::AclState;
 use catalog::{Catalog, Link, MirrorStatus};
-use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::{host, overlap};
 
-use crate::grants::{Topics, covers_any, grants_write, matching};
+use crate::grants::{Topics, covers_any, grants_change, literal_copy, matching};
 use crate::settings::AclSettings;
 use crate::{record, recovery_topics, staging};
 
@@ -44,7 +44,7 @@ pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
         };
         for (acl, state) in &recorded {
             // A write grant is recorded as written before the source lists it, and after it has been withdrawn.
-            let is_withheld = (*state == AclState::Withheld || grants_write(acl)) && !listed.contains(acl);
+            let is_withheld = (*state == AclState::Withheld || grants_change(acl)) && !listed.contains(acl);
             if staging::is_guard(acl) || recovery_topics::is_guard(acl) {
                 origin.acls.to_mut().remove(acl);
             } else if is_withheld && !depends_on_range(acl) {
@@ -58,11 +58,7 @@ pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
 impl OriginAcls<'_> {
     /// The origin's owner decides nothing about the other topics, so a pattern that would open one is expanded.
     fn add(&mut self, acl: &Acl, topics: &SourceTopics, listed: &BTreeSet<Acl>) {
-        let literal = |topic: &Arc<str>| Acl {
-            pattern_type: PatternType::Literal,
-            resource_name: topic.clone(),
-            ..acl.clone()
-        };
+        let literal = |topic: &Arc<str>| literal_copy(acl, topic);
         if acl.resource_type == ResourceType::Topic && !covers_any(acl, &topics.copies) {
             return;
         }

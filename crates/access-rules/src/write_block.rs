@@ -9,7 +9,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Catalog, Link, LinkId, TopicId};
 use kafka::api::acls::Acl;
 
-use crate::grants::{grants_write, matching};
+use crate::grants::{grants_change, matching};
 use crate::mirrors::DestinationMirrors;
 use crate::record::recorded;
 use crate::settings::AclSettings;
@@ -84,7 +84,7 @@ pub fn copied_write_grants(
         recorded(catalog, &link.id).into_iter().filter(move |(acl, _)| !moved_on.contains(&acl.resource_name))
     });
     let grants =
-        records.filter(|(acl, state)| *state == AclState::Written && grants_write(acl)).map(|(acl, _)| acl);
+        records.filter(|(acl, state)| *state == AclState::Written && grants_change(acl)).map(|(acl, _)| acl);
     grants
         .filter(|acl| matching(topics, acl).next().is_some() && matching(&writable, acl).next().is_none())
         .collect()

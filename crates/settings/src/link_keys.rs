@@ -201,11 +201,11 @@ declare_keys! {
         /// The destination ACLs that are deleted when the source does not have them. `owned` deletes only those
         /// that Lockstep wrote, `mirror` deletes all that match the filters, and `additive` deletes none.
         ACL_SYNC_MODE = Key::one_of("acl.sync.mode", &["owned", "mirror", "additive"]).live();
-        /// The largest percentage of the link's ACLs that may be deleted at once. A larger loss suggests that
-        /// the source's list is wrong.
+        /// The largest percentage of the link's ACLs that may be deleted at once. Unless the key is set, it
+        /// applies only if the source's list is empty or has lost Lockstep's own grants.
         ACL_DELETE_MAX_PERCENT = Key::integer("acl.sync.delete.max.percent", 50, (1, 100)).live();
-        /// `at-stop` withholds an ACL that allows writes to a mirror topic until the mirror stops. `copy` copies
-        /// it like any other ACL.
+        /// `at-stop` withholds an ACL that allows a user to write to, alter or delete a mirror topic until the mirror
+        /// stops. `copy` copies it like any other ACL.
         ACL_WRITE_ON_MIRRORS = Key::one_of("acl.sync.write.on.mirrors", &["at-stop", "copy"]).live();
         /// The principals by which the brokers know Lockstep, so that the sync does not lock Lockstep out. Set
         /// it if Lockstep authenticates with a certificate, or if the brokers have principal mapping rules.
@@ -213,9 +213,9 @@ declare_keys! {
         /// Declares that the destination has `allow.everyone.if.no.acl.found=false`. Brokers hide that value from a
         /// super user, and the sync then holds back some ACLs. An answer of the brokers takes precedence.
         ACL_DESTINATION_CLOSED = Key::boolean("acl.sync.destination.closed", false).live();
-        /// The principals that may read the mirrors although the source refuses them. Any other such reader is an
-        /// error of the link. `User:*` accepts everybody. The key grants nothing.
-        ACL_ACCEPTED_READERS = Key::new("acl.sync.accepted.readers", ValueType::Principals).live();
+        /// The principals that may read the mirrors although the source refuses them. Lockstep denies any other such
+        /// reader, also without the ACL sync. `User:*` accepts everybody. The key grants nothing.
+        ACL_ACCEPTED_READERS = Key::new(Link::ACCEPTED_READERS_KEY, ValueType::Principals).live();
         /// The principals whose lost access, missing login or write grant on a mirror does not lower the protection.
         /// `User:*` accepts everybody. The key grants nothing.
         ACL_ACCEPTED_DIFFERENCES = Key::new(Link::ACCEPTED_DIFFERENCES_KEY, ValueType::StrictPrincipals).live();

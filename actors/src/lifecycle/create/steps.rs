@@ -23,7 +23,7 @@ use super::{
 };
 use crate::lifecycle::start_offset;
 use crate::sync::acls::patterns::withdraw_before_mirroring;
-use crate::sync::acls::read_only::close_before_mirroring;
+use crate::sync::acls::read_only::{close_before_mirroring, readers};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::stops::revert::DestinationGroups;
 use crate::sync::set_up_wait::SetUpWait;
@@ -206,7 +206,8 @@ async fn record_starts(context: &LinkContext, set_up: &mut SetUp) -> Result<(), 
     Ok(())
 }
 
-/// Withdraws the ACL patterns of earlier stops that would let clients write to the new mirrors, and closes read-only ones.
+/// Withdraws the ACL patterns of earlier stops that would let clients write to the new mirrors, and closes them to
+/// other writers and readers.
 async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let topics = set.iter().map(|set_up| set_up.mirror.name.clone()).collect();
     let gate = all_open(set.iter().map(|set_up| set_up.gate.clone()));
@@ -214,8 +215,14 @@ async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let withdrawn =
         withdraw_before_mirroring(&*context.catalog, destination, &context.link, &topics, &gate).await;
     withdrawn.map_err(SetUpWait::WritePattern)?;
+    let waiting =
+        Box::pin(readers::before_mirroring(context, &topics, &gate)).await.map_err(SetUpWait::Readers)?;
     close_before_mirroring(context, topics, &gate).await;
-    Ok(vec![Ok(()); set.len()])
+    let result = |set_up: &SetUp| match waiting.get(&set_up.mirror.name) {
+        Some(why) => Err(SetUpWait::Readers(why.clone()).into()),
+        None => Ok(()),
+    };
+    Ok(set.iter().map(result).collect())
 }
 
 /// Undoes the commits that the selected groups have made in reverted topics.

@@ -24,6 +24,7 @@ use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::schemas::{self, SchemaTask};
 use crate::sync::acls::own_resources::OwnResourceWatch;
 use crate::sync::acls::read_only::hiding::HidingTask;
+use crate::sync::acls::read_only::readers::ReaderTask;
 use crate::sync::acls::read_only::task::ReadOnlyTask;
 use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
@@ -65,6 +66,7 @@ impl LinkContext {
             self.listed(group_offsets::TASK, group_offsets::rounds::task::run),
             self.rounds(|_| AclTask::default()),
             self.rounds(|_| ReadOnlyTask::default()),
+            self.rounds(|_| ReaderTask::default()),
             self.rounds(|_| HidingTask::default()),
             self.rounds(AutoCreate::new),
             self.rounds(|_| DeletedTopics::default()),

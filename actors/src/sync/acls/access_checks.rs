@@ -2,8 +2,13 @@
 
 use access_rules::after_move::{Comparison, outdated_acls};
 use access_rules::findings::AccessFindings;
+use access_rules::grants::Topics;
+use access_rules::link::AclLists;
+use access_rules::mirrors::DestinationMirrors;
 use access_rules::plan::AclPlan;
 use access_rules::record::{self, RecordedAcls};
+use access_rules::revocations;
+use access_rules::scope::Scope;
 use access_rules::settings::AclSettings;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use data_path::status::problem::{Problem, ProblemKind};
@@ -14,23 +19,31 @@ use kafka::net::connection::Gate;
 use super::AclSync;
 use super::authorizers::{Clusters, probe_acl};
 use super::differences::RoundView;
-use super::read::{AclSnapshot, plan_with_local};
+use super::read::{AclSnapshot, plan_with_local, read};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
+
+/// The plan of a round, and what it is based on.
+pub(super) struct Planned {
+    pub plan: AclPlan,
+    pub recorded: RecordedAcls,
+    pub stopped: Topics,
+    /// The clients' view of the plan's result.
+    pub view: RoundView,
+}
 
 impl AclSync {
     pub(super) fn both(&self) -> Clusters<'_> {
         Clusters { source: self.context.clusters.source(), destination: self.context.clusters.destination() }
     }
 
-    /// Returns the plan for the whole link, the record that it is based on and the clients' view of its result, or `None` if
-    /// the link was deleted.
+    /// Returns `None` if the link was deleted.
     pub(super) async fn plan_safely(
         &self,
         settings: &AclSettings,
         snapshot: &mut AclSnapshot,
         gate: &Gate,
-    ) -> Result<Option<(AclPlan, RecordedAcls, RoundView)>, Problem> {
+    ) -> Result<Option<Planned>, Problem> {
         let applied = self.context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&self.context.link) else { return Ok(None) };
@@ -52,7 +65,36 @@ impl AclSync {
             facts: lists.facts.clone(),
             own_principals: lists.own_principals.clone(),
         };
-        Ok(Some((plan, record::recorded(catalog, &self.context.link), view)))
+        let stopped = DestinationMirrors::of(catalog, link).stopped;
+        Ok(Some(Planned { plan, recorded: record::recorded(catalog, &link.id), stopped, view }))
+    }
+
+    /// Records the revoked ACLs before anything forgets them. If they are many, the source's whole list decides their fate.
+    pub(super) async fn judge_revocations(
+        &self,
+        plan: &mut AclPlan,
+        lists: &AclLists,
+        settings: &AclSettings,
+        now_ms: i64,
+    ) -> Result<(), Problem> {
+        let applied = self.context.catalog.applied();
+        let link = applied.catalog.links.get(&self.context.link);
+        let Some(link) = link.filter(|link| self.context.manages(link)) else { return Ok(()) };
+        if !lists.facts.has_all_acls && plan.is_mass_removal(settings) {
+            match read(self.context.clusters.source(), &Scope::All, 0).await {
+                Ok(whole) => {
+                    plan.doubt = revocations::doubt(link, &whole.described.acls, &lists.own_principals)
+                }
+                Err(Error::ListTooLarge { .. }) => {}
+                Err(error) => return Err(problems::of_request(Side::Source, Request::Acls, &error)),
+            }
+        }
+        for command in revocations::commands(&applied.catalog, link, plan, now_ms) {
+            self.context.catalog.submit(command).await.map_err(|error| {
+                Problem::of_link(ProblemKind::Failed, format!("cannot record the revoked ACLs: {error}"))
+            })?;
+        }
+        Ok(())
     }
 
     /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
@@ -69,7 +111,7 @@ impl AclSync {
             findings
                 .unchecked
                 .iter()
-                .chain(&findings.opened_topics)
+                .chain(&findings.notes)
                 .map(|what| Problem::of_link(ProblemKind::Remark, what)),
         );
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));

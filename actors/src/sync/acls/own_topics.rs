@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access_rules::grants::is_literal_for;
+use access_rules::grants::is_topic_pattern;
 use access_rules::inventory;
 use access_rules::own_topics::{self, ReadTopics};
 use access_rules::plan::AclPlan;
 use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link};
 use data_path::clusters::log_offsets::{self, OffsetKind};
-use kafka::api::acls::{Acl, Permission, ResourceType};
+use kafka::api::acls::{Acl, Permission};
 use kafka::api::fetch::TopicPartition;
 use kafka::{Client, Error, ErrorCode, Metadata};
 
@@ -80,11 +80,7 @@ pub(super) async fn read_granted(
         .filter_map(|acl| own_topics::candidate(catalog, link, acl))
         .map(|topic| &**topic)
         .collect();
-    let is_pattern = |acl: &Acl| {
-        (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Allow)
-            && !is_literal_for(acl, &acl.resource_name)
-    };
-    // A link without a list is new, and its plan must name the topics that a pattern opens.
+    // A link without a list is new, and no pattern may open one of the destination's own topics.
     let needs_all = link.homes.own.is_none() && plan.create.iter().any(is_pattern);
     if needs_all || named.len() > NAMES_PER_REQUEST {
         // The list may be large, and must not delay other requests.
@@ -112,9 +108,12 @@ pub(super) fn postpone(
     plan: &mut AclPlan,
 ) {
     for acl in Vec::from_iter(plan.create.iter().cloned()) {
-        let Some(topic) = own_topics::candidate(catalog, link, &acl) else { continue };
+        let topic = own_topics::candidate(catalog, link, &acl);
+        if topic.is_none() && !(is_pattern(&acl) && link.homes.own.is_none()) {
+            continue;
+        }
         let cause = match reading {
-            Ok(reading) if reading.unknown.contains(topic) => {
+            Ok(reading) if topic.is_some_and(|topic| reading.unknown.contains(topic)) => {
                 "a partition's leader has not responded".to_owned()
             }
             Ok(_) => continue,
@@ -124,4 +123,8 @@ pub(super) fn postpone(
         plan.remarks
             .insert(acl, format!("waits until it is known whether the destination uses that topic: {cause}"));
     }
+}
+
+fn is_pattern(acl: &Acl) -> bool {
+    acl.permission == Permission::Allow && is_topic_pattern(acl)
 }

@@ -51,8 +51,8 @@ pub fn preview<'a>(
         let clusters = Clusters { source: &source, destination: &destination };
         let planned = Box::pin(plan_now(&clients.dial(), clusters, catalog, link, &settings)).await;
         let (_, mut plan) = planned.map_err(|error| error.detail)?;
-        plan.findings.opened_topics.extend(Box::pin(opened_groups(&destination, catalog, link, &plan)).await);
-        let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
+        plan.findings.notes.extend(Box::pin(opened_groups(&destination, catalog, link, &plan)).await);
+        let guard_message = plan.guard_mass_deletion(&settings);
         let described = describe(&plan, settings.mode);
         Ok(AclPreview { lines: guard_message.into_iter().chain(described.lines).collect(), ..described })
     })

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use access_rules::denied_writes::BlanketDenies;
 use access_rules::deny_overlap;
+use access_rules::grants::{Topics, is_literal_for};
 use access_rules::link::{AclLists, plan_link, suspension};
 use access_rules::mirrors::DestinationMirrors;
 use access_rules::other_links::written_by_others;
 use access_rules::plan::AclPlan;
 use access_rules::record::{self, RecordedAcls};
 use access_rules::scope::Scopes;
-use access_rules::settings::{AclSettings, WriteOnMirrors};
+use access_rules::settings::AclSettings;
 use catalog::acls::AclState;
 use catalog::{Action, CommandError};
 use consensus::SubmitError;
@@ -24,12 +25,13 @@ use kafka::{Connection, Error};
 use settings::{acl_filters, link_keys};
 use tokio::time::Instant;
 
+use super::access_checks::Planned;
 use super::differences::RoundView;
 use super::patterns::PatternUpkeep;
 use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, read_with_rules};
-use super::read_only::hiding;
+use super::read_only::{hiding, readers};
 use super::writer::{AclWriter, record_changes, rejections};
-use super::{ACLS_PER_REQUEST, AclSync, AclWrite, subject};
+use super::{ACLS_PER_REQUEST, AclSync, subject};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 
@@ -107,7 +109,7 @@ impl AclSync {
         }
         let probe_gate = self.context.probe_permit(lease_generation);
         let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &probe_gate)).await?;
-        let Some((mut plan, recorded, view)) = planned else { return Ok(()) };
+        let Some(Planned { mut plan, recorded, stopped, view }) = planned else { return Ok(()) };
         sync_state.view = Some(view);
         self.report_access(&plan.findings, found).await;
         // A DENY outside the filters is recorded if it holds back a withheld ACL.
@@ -118,9 +120,11 @@ impl AclSync {
             found.push(error);
         }
         let removals = plan.removals();
-        sync_state.is_settled = removals.is_empty() && plan.create.is_empty();
+        sync_state.is_settled =
+            removals.is_empty() && plan.create.is_empty() && plan.readers.missing.is_empty();
         self.confirm(&mut plan, &snapshot, settings, sync_state, found).await;
-        let too_many = plan.guard_mass_deletion(settings.delete_max_percent);
+        Box::pin(self.judge_revocations(&mut plan, &snapshot.lists, settings, as_of_ms)).await?;
+        let too_many = plan.guard_mass_deletion(settings);
         // If a removal was postponed, the record still has older entries, so its timestamp must not advance.
         let is_complete = too_many.is_none() && plan.removals() == removals;
         if let Some(message) = too_many {
@@ -144,6 +148,7 @@ impl AclSync {
             lease_generation,
             connection,
             recorded,
+            stopped,
             state: sync_state,
             found,
         }
@@ -262,33 +267,23 @@ impl AclSync {
         }
     }
 
-    /// Returns a gate that is open while this node manages the link and writing these ACLs is still safe.
+    /// Returns a gate that is open while this node manages the link and `is_safe` holds.
     fn gate(
         &self,
         lease_generation: Option<LeaseGeneration>,
-        write: AclWrite,
-        acls: &[Acl],
         settings: &AclSettings,
+        is_safe: impl Fn(&DestinationMirrors) -> bool + Send + Sync + 'static,
     ) -> Gate {
-        let (acls, settings) = (acls.to_vec(), settings.clone());
+        let settings = settings.clone();
         self.context.permit_under(lease_generation, move |catalog, link| {
             let mirrors = DestinationMirrors::of(catalog, link);
-            let is_allowed = |acl: &Acl| {
-                let withheld = settings.write_on_mirrors == WriteOnMirrors::AtStop
-                    && mirrors.writable_mirror(acl).is_some();
-                let is_safe = match write {
-                    AclWrite::Create => !withheld,
-                    AclWrite::Delete => !mirrors.has_failed_over || mirrors.opens_one_mirror(acl),
-                };
-                is_safe && mirrors.stopped_mirror(acl).is_none()
-            };
             let is_still_wanted = AclSettings::of(&link.configs).as_ref() == Some(&settings);
             let knows_all_stopped = mirrors.stopped_unnamed == 0;
             is_still_wanted
                 && knows_all_stopped
                 && !link.is_paused()
                 && suspension(catalog, link).is_none()
-                && acls.iter().all(is_allowed)
+                && is_safe(&mirrors)
         })
     }
 }
@@ -300,6 +295,8 @@ struct RoundWrites<'a> {
     lease_generation: Option<LeaseGeneration>,
     connection: Connection,
     recorded: RecordedAcls,
+    /// The topics that had stopped when the plan was made.
+    stopped: Topics,
     state: &'a mut AclSyncState,
     found: &'a mut Vec<Problem>,
 }
@@ -319,8 +316,13 @@ impl RoundWrites<'_> {
         let is_complete = matches!(created, Ok(true));
         let deletions = plan.deletions().into_iter();
         let deletions = deletions.filter(|acl| is_complete || acl.permission == Permission::Allow);
-        let deleted = self.delete(&deletions.collect::<Vec<_>>()).await;
-        created.and(deleted)
+        let mut deletions = Vec::from_iter(deletions);
+        let copies = self.create_all(plan.replaced.values().flatten().cloned().collect(), true).await;
+        let is_replaced =
+            |needed: &BTreeSet<Acl>| copies.as_ref().is_ok_and(|copies| needed.is_subset(copies));
+        deletions.retain(|acl| plan.replaced.get(acl).is_none_or(is_replaced));
+        let deleted = self.delete(&deletions).await;
+        created.and(copies).and(deleted)
     }
 
     /// Returns the ACLs that this link left to other links and that those links dropped at the same time.
@@ -345,7 +347,9 @@ impl RoundWrites<'_> {
             .rejected
             .retain(|acl, (at, _)| plan.create.contains(acl) && at.elapsed() < REJECTED_RETRY_DELAY);
         self.found.extend(self.state.rejected.values().map(|(_, error)| error.clone()));
-        let denied = self.create_all(plan.creations(Permission::Deny)).await?;
+        let denied = self.create_all(plan.creations(Permission::Deny), false).await?;
+        let gate = self.sync.gate(self.lease_generation, self.settings, |_| true);
+        Box::pin(readers::apply_in_round(&self.sync.context, &gate, &plan.readers)).await?;
         let blocked = plan.blocked(&denied);
         let waiting = blocked.iter().map(|(acl, deny)| {
             Problem::new(ProblemKind::Remark, subject(acl), deny_overlap::blocked_remark(deny))
@@ -353,21 +357,22 @@ impl RoundWrites<'_> {
         self.found.extend(waiting);
         let mut allows = plan.creations(Permission::Allow);
         allows.retain(|acl| !blocked.contains_key(acl));
-        let allowed = self.create_all(allows).await?;
+        let allowed = self.create_all(allows, false).await?;
         Ok(denied.len() + allowed.len() == plan.create.len())
     }
 
-    /// Creates the ACLs that were not rejected recently, and returns those that were written.
-    async fn create_all(&mut self, mut acls: BTreeSet<Acl>) -> Result<BTreeSet<Acl>, Problem> {
+    /// Creates the ACLs that were not rejected recently, and returns those that were written. Only those that
+    /// `replace` a pattern may apply to a stopped topic.
+    async fn create_all(&mut self, mut acls: BTreeSet<Acl>, replace: bool) -> Result<BTreeSet<Acl>, Problem> {
         acls.retain(|acl| !self.state.rejected.contains_key(acl));
         let (acls, mut written) = (acls.into_iter().collect::<Vec<_>>(), BTreeSet::new());
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
-            written.extend(self.create_chunk(chunk).await?);
+            written.extend(self.create_chunk(chunk, replace).await?);
         }
         Ok(written)
     }
 
-    async fn create_chunk(&mut self, acls: &[Acl]) -> Result<Vec<Acl>, Problem> {
+    async fn create_chunk(&mut self, acls: &[Acl], replace: bool) -> Result<Vec<Acl>, Problem> {
         let before: Vec<_> = acls.iter().map(|acl| (acl.clone(), self.recorded.get(acl).copied())).collect();
         self.record(acls.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
         if let Err(failure) = hiding::before_granting(&self.sync.context, acls).await {
@@ -376,7 +381,13 @@ impl RoundWrites<'_> {
                 format!("Lockstep cannot hide the mirrors that hold fillers from new readers: {failure}");
             return Err(Problem::of_link(ProblemKind::Failed, detail));
         }
-        let gate = self.sync.gate(self.lease_generation, AclWrite::Create, acls, self.settings);
+        let (created, settings) = (acls.to_vec(), self.settings.clone());
+        let gate = self.sync.gate(self.lease_generation, self.settings, move |mirrors| {
+            created.iter().all(|acl| {
+                mirrors.exposed_mirror(acl, &settings).is_none()
+                    && (replace || mirrors.stopped_mirror(acl).is_none())
+            })
+        });
         let outcomes = match self.writer(&gate).create(&self.connection, acls).await {
             Ok(outcomes) => outcomes,
             // The gate is closed, so restore the previous recorded states.
@@ -401,7 +412,13 @@ impl RoundWrites<'_> {
     }
 
     async fn delete(&mut self, acls: &[Acl]) -> Result<(), Problem> {
-        let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, acls, self.settings);
+        // The clients of a topic that has stopped since the plan may need any ACL but those of other mirrors.
+        let (deleted, stopped) = (acls.to_vec(), self.stopped.clone());
+        let gate = self.sync.gate(self.lease_generation, self.settings, move |mirrors| {
+            let is_for_mirror =
+                |acl: &Acl| is_literal_for(acl, &acl.resource_name) && mirrors.running_mirror(acl).is_some();
+            mirrors.stopped.is_subset(&stopped) || deleted.iter().all(is_for_mirror)
+        });
         let outcomes = match self.writer(&gate).delete(&self.connection, acls).await {
             Ok(outcomes) => outcomes,
             Err(Error::NotSent { .. }) => return Ok(()),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use access_rules::grants::grants_write;
+use access_rules::grants::grants_change;
 use access_rules::record::{self, RecordedAcls};
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::text::capped;
@@ -74,7 +74,7 @@ fn has_grants_for_stop(catalog: &Catalog, link: &Link) -> bool {
     let recorded = catalog.acls.get(&link.id).into_iter().flat_map(|record| &record.acls);
     let withheld = recorded.filter(|(_, state)| **state == AclState::Withheld);
     link.mirrors.values().any(|mirror| !mirror.is_fenced())
-        && withheld.filter_map(|(acl, _)| record::from_binding(acl)).any(|acl| grants_write(&acl))
+        && withheld.filter_map(|(acl, _)| record::from_binding(acl)).any(|acl| grants_change(&acl))
 }
 
 /// Returns `None` unless the broker reports the operations. The round has used DESCRIBE, so a real report contains it.

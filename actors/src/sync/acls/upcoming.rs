@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access_rules::grants::{grants_write, grants_write_by_pattern, matching};
+use access_rules::grants::{grants_change, grants_change_by_pattern, grants_write, matching};
 use access_rules::plan::AclPlan;
 use access_rules::record;
 use access_rules::settings::{AclSettings, WriteOnMirrors};
@@ -31,7 +31,7 @@ pub(super) async fn withhold(
     let selected_topic = |acl: &Acl| {
         settings.prefix.topic_at_source(&acl.resource_name).is_some_and(|name| filters.includes(name))
     };
-    let may_open = |acl: &&Acl| grants_write_by_pattern(acl) || (grants_write(acl) && selected_topic(acl));
+    let may_open = |acl: &&Acl| grants_change_by_pattern(acl) || (grants_change(acl) && selected_topic(acl));
     let grants: Vec<Acl> = plan.create.iter().filter(may_open).cloned().collect();
     if grants.is_empty() || settings.write_on_mirrors != WriteOnMirrors::AtStop {
         return;
@@ -40,7 +40,8 @@ pub(super) async fn withhold(
     for acl in grants {
         let why = match upcoming.as_ref().map(|topics| matching(topics, &acl).next()) {
             Ok(Some(topic)) => format!(
-                "allows writes to topic '{topic}', which is about to be mirrored: it is withheld until the promotion or failover"
+                "allows {} topic '{topic}', which is about to be mirrored: it is withheld until the promotion or failover",
+                if grants_write(&acl) { "writes to" } else { "changes of" }
             ),
             Ok(None) => continue,
             // A retry would fail too. A later round deletes the ACL if its topic becomes a mirror.
@@ -68,7 +69,7 @@ async fn upcoming_mirrors(
     let named: BTreeSet<&str> =
         grants.iter().filter_map(|acl| settings.prefix.topic_at_source(&acl.resource_name)).collect();
     let named = Vec::from_iter(named);
-    let asks_by_name = named.len() <= NAMES_MAX && !grants.iter().any(grants_write_by_pattern);
+    let asks_by_name = named.len() <= NAMES_MAX && !grants.iter().any(grants_change_by_pattern);
     // The list may be large, and must not delay other requests.
     let source = clusters.source.with_own_connections(clusters.source.request_timeout());
     let at_source = source.metadata(asks_by_name.then_some(&named[..])).await?;

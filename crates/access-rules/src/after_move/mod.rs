@@ -19,7 +19,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use catalog::acls::AclState;
-use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link, MirrorTopic};
 use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Rules, overlap};
@@ -29,16 +28,17 @@ use self::compare::{Move, Side};
 pub use self::logins::Logins;
 pub use self::verdict::Verdict;
 use crate::differences::Accepted;
-use crate::grants::{applying_to, grants_write, is_part_of, narrowed};
+use crate::exported::exported;
+use crate::grants::{applying_to, grants_change, grants_write, is_part_of, narrowed};
 use crate::homes::Homes;
 use crate::link::{AclLists, plan_link};
 use crate::mirrors::has_returning_clients;
 use crate::other_links::{own_denies, read_only_denies, written_by_others};
 use crate::placeholder::is_placeholder;
-use crate::plan::{AclPlan, is_mass_removal};
+use crate::plan::AclPlan;
 use crate::settings::{AclSettings, WriteOnMirrors};
 use crate::upstream;
-use crate::{own_topics, record, recovery_topics, staging};
+use crate::{record, recovery_topics, staging};
 
 /// The number of pending ACLs that a warning names.
 const PENDING_NAMED_MAX: usize = 10;
@@ -48,8 +48,8 @@ pub struct Prediction {
     pub changes: Vec<AccessChange>,
     /// Names what a failover would miss without that round.
     pub failover_warning: Option<String>,
-    /// The source's patterns that also open topics of the destination.
-    pub opened_topics: Vec<String>,
+    /// The differences that are as intended, such as a pattern that is copied only for each mirror.
+    pub notes: Vec<String>,
     pub comparison: Comparison,
 }
 
@@ -136,14 +136,15 @@ impl Comparison {
         let mut destination = &lists.destination.acls - &read_only_denies;
         let is_return = mirrors.iter().any(|mirror| catalog.routes().leads_home(link, mirror));
         let exported = if is_return { exported(catalog, link, &destination) } else { BTreeSet::new() };
-        let is_guarded = is_mass_removal(plan.gone.len(), plan.total, settings.delete_max_percent);
+        let is_guarded = plan.is_guarded(settings);
+        destination.extend(plan.replaced.values().flatten().cloned());
         for acl in plan.delete.iter().filter(|acl| !(is_guarded && plan.gone.contains(*acl))) {
             destination.remove(acl);
         }
         let mut copied = settings.prefix.at_destination(&source);
         let homes = Homes::of(catalog, link, settings, &copied);
         copied.retain(|acl| {
-            grants_write(acl)
+            grants_change(acl)
                 && !homes.not_carried.contains(acl)
                 && settings.selects(acl)
                 && !own_principals.contains(&*acl.principal)
@@ -265,11 +266,11 @@ pub fn predict(
     if !lists.facts.has_all_acls {
         return Err("Lockstep could read only a part of the ACLs".to_owned());
     }
-    plan.guard_mass_deletion(settings.delete_max_percent);
+    plan.guard_mass_deletion(settings);
     Ok(Prediction {
         changes: comparison.planned_move().changes(),
         failover_warning: describe_pending(&plan),
-        opened_topics: plan.findings.opened_topics,
+        notes: plan.findings.notes,
         comparison,
     })
 }
@@ -278,10 +279,10 @@ fn describe_pending(plan: &AclPlan) -> Option<String> {
     let denies = plan.creations(Permission::Deny);
     let blocked = plan.blocked(&denies);
     let withheld =
-        plan.record.iter().filter(|(acl, state)| grants_write(acl) && **state == Some(AclState::Withheld));
+        plan.record.iter().filter(|(acl, state)| grants_change(acl) && **state == Some(AclState::Withheld));
     let created =
         plan.create.iter().filter(|acl| !blocked.contains_key(*acl)).chain(withheld.map(|(acl, _)| acl));
-    let revoked = plan.gone.iter().filter(|acl| plan.delete.contains(*acl) || grants_write(acl));
+    let revoked = plan.gone.iter().filter(|acl| plan.delete.contains(*acl) || grants_change(acl));
     let mut pending: Vec<String> = created.map(|acl| format!("{acl} is new")).collect();
     pending.extend(revoked.map(|acl| format!("{acl} is deleted")));
     let count = pending.len();
@@ -388,43 +389,4 @@ fn copies_without_original(
             && !applying_to(at_home, &acl.resource_name).iter().any(|wider| is_part_of(acl, wider))
     });
     copies
-}
-
-/// Returns the ACLs of a former source that went with its clients when they left. If the link on which they left is
-/// deleted, that may be true of every ACL.
-fn exported(catalog: &Catalog, link: &Link, at_home: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-    if catalog.routes().opposite(link).next().is_none() {
-        return at_home.clone();
-    }
-    let mut exported = BTreeSet::new();
-    for outward in catalog.routes().opposite(link) {
-        let settings = AclSettings::configured(&outward.configs);
-        let has_arrived =
-            |acl: &Acl| may_have_arrived(acl, record::state(catalog, &outward.id, &record::binding(acl)));
-        // A way back has left the standby's own ACLs where they were, so nobody has revoked them since.
-        let is_way_back = catalog.routes().left_behind(outward).is_some();
-        let left = if is_way_back {
-            Homes::of(catalog, outward, &settings, at_home).left_behind
-        } else {
-            BTreeSet::new()
-        };
-        let carried = at_home.difference(&left).filter(|acl| {
-            settings.filters.includes(acl) && has_arrived(acl) && !was_kept_off(catalog, outward, acl)
-        });
-        exported.extend(carried.cloned());
-    }
-    exported
-}
-
-/// Returns true if the link has never copied this literal ACL, because its destination has its own topic of that name.
-fn was_kept_off(catalog: &Catalog, outward: &Link, acl: &Acl) -> bool {
-    let own = own_topics::candidate(catalog, outward, acl)
-        .and_then(|topic| outward.homes.own.as_ref()?.topics.get(topic));
-    own == Some(&OwnTopic::Used) && record::state(catalog, &outward.id, &record::binding(acl)).is_none()
-}
-
-/// A write pattern that is still withheld has arrived as literal copies. A DENY is recorded as withheld again when an
-/// operator deletes its copy after the stop.
-fn may_have_arrived(acl: &Acl, state: Option<AclState>) -> bool {
-    state != Some(AclState::Withheld) || grants_write(acl) || acl.permission == Permission::Deny
 }

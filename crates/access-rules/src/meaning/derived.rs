@@ -5,21 +5,18 @@
 use std::collections::BTreeSet;
 
 use catalog::acls::AclState;
-use kafka::api::acls::{Acl, Operation, PatternType, ResourceType};
+use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::authorizer::{Authorizer, Resource, host};
 
 use super::needs::covered;
+use super::reach::COPIES_MAX;
 use super::{AccessInput, is_public, topic};
 use crate::findings::{Hold, Holds};
-use crate::grants::{grants_write, is_part_of};
+use crate::grants::{grants_change, is_part_of, literal_copy};
 use crate::placeholder::{is_placeholder, placeholder};
 use crate::plan::AclPlan;
-use crate::settings::WriteOnMirrors;
-use crate::staging;
 use crate::strangers::is_foreign_deny;
-
-/// A link records a limited number of ACLs, and the copies for single mirrors must leave room for the others.
-const COPIES_MAX: usize = 5_000;
+use crate::{recovery_topics, staging};
 
 /// Returns the derived ACLs of earlier rounds whose reason still holds. They stay even if the topic has other ACLs by
 /// now, because another node may be deleting those.
@@ -31,7 +28,9 @@ pub fn still_needed(input: AccessInput<'_>) -> BTreeSet<Acl> {
     let is_needed = |acl: &&Acl| {
         let resource = Resource::of(acl);
         if !is_placeholder(acl) {
-            return !grants_write(acl) && source.applying(&resource).any(|wider| is_part_of(acl, wider));
+            return !grants_change(acl)
+                && input.sync.mirrors.stopped_mirror(acl).is_none()
+                && source.applying(&resource).any(|wider| is_part_of(acl, wider));
         }
         if resource == staging::topics() {
             return input.sync.mirrors.has_staging;
@@ -44,22 +43,41 @@ pub fn still_needed(input: AccessInput<'_>) -> BTreeSet<Acl> {
     present.filter(|acl| !input.sync.at_source.contains(*acl)).filter(is_needed).cloned().collect()
 }
 
-/// Returns a READ for each ALL that is withheld. A pattern that would open a local topic is copied for each mirror.
-pub fn reading_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
+/// Returns what the withheld grants allow besides changes. A pattern that would close a local topic is copied for each mirror.
+pub fn harmless_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
     let sync = input.sync;
-    if !input.facts.destination.may_be_open() || sync.settings.write_on_mirrors != WriteOnMirrors::AtStop {
-        return BTreeSet::new();
-    }
-    let is_withheld =
-        |acl: &&Acl| acl.operation == Operation::All && sync.mirrors.writable_mirror(acl).is_some();
     let is_effective = |acl: &&Acl| input.facts.source.knows_ranges || !host::is_range(&acl.host);
-    let withheld =
-        sync.at_source.iter().filter(is_withheld).filter(is_effective).filter(|acl| sync.is_selected(acl));
-    let withheld = withheld.filter(|acl| !sync.own_topics.kept_off.contains_key(*acl));
-    let parts = withheld.map(|acl| Acl { operation: Operation::Read, ..acl.clone() });
-    let missing = parts.filter(|part| !sync.at_destination.contains(part));
+    let withheld = sync.at_source.iter().filter(|acl| {
+        sync.mirrors.exposed_mirror(acl, sync.settings).is_some()
+            && sync.is_selected(acl)
+            && !sync.own_topics.kept_off.contains_key(*acl)
+    });
+    let source = Authorizer::new(&input.facts.source, sync.at_source);
+    let destination = Authorizer::new(&input.facts.destination, sync.at_destination);
+    let is_needed = |part: &Acl| {
+        let resource = Resource::of(part);
+        let is_local = |acl: &Acl| sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld);
+        let arrives = |acl: &Acl| !grants_change(acl) && sync.is_selected(acl);
+        // Everybody may describe an open topic, and a first ACL would close it.
+        (part.operation == Operation::Read || !destination.may_be_open(&resource))
+            && !source.applying(&resource).any(|acl| is_part_of(part, acl) && arrives(acl))
+            && !destination.applying(&resource).any(|acl| is_part_of(part, acl) && is_local(acl))
+    };
+    let parts = withheld.filter(is_effective).flat_map(|acl| {
+        let operations: &[Operation] = match acl.operation {
+            Operation::All => &[Operation::Read, Operation::DescribeConfigs],
+            Operation::AlterConfigs => &[Operation::DescribeConfigs],
+            _ => &[Operation::Describe],
+        };
+        operations.iter().map(|&operation| Acl { operation, ..acl.clone() })
+    });
+    let closes_local_topic = |part: &Acl| {
+        input.facts.destination.may_be_open()
+            && !sync.at_destination.contains(part)
+            && covered(&input.facts.local, &Resource::of(part)).next().is_some()
+    };
     let (too_wide, mut parts): (BTreeSet<Acl>, BTreeSet<Acl>) =
-        missing.partition(|part| covered(&input.facts.local, &Resource::of(part)).next().is_some());
+        parts.filter(is_needed).partition(closes_local_topic);
     parts.extend(literal_copies(input, too_wide.iter()));
     parts
 }
@@ -72,13 +90,19 @@ pub fn for_each_mirror(input: AccessInput<'_>, held: &Holds) -> Vec<Acl> {
     literal_copies(input, held.map(|(acl, _)| acl).filter(|acl| acl.resource_type == ResourceType::Topic))
 }
 
-/// Counts a revoked pattern once, so that its copies do not look like a mass deletion.
+/// Leaves the derived ACLs out of the revoked ones. The source never had them, and they are no sign of a mass deletion.
 pub fn count_revocations_once(input: AccessInput<'_>, plan: &mut AclPlan) {
-    let is_withheld = |acl: &&Acl| input.sync.recorded.get(*acl) == Some(&AclState::Withheld);
-    let origins: Vec<Acl> = plan.gone.iter().filter(is_withheld).cloned().collect();
-    let origins = Authorizer::new(&input.facts.source, &origins);
-    plan.gone.retain(|acl| {
-        !origins.applying(&Resource::of(acl)).any(|wider| wider != acl && is_part_of(acl, wider))
+    if plan.gone.is_empty() {
+        return;
+    }
+    let origins = Authorizer::new(&input.facts.source, plan.gone.iter().chain(input.sync.at_source));
+    plan.revoked.retain(|acl| {
+        let is_derived = origins.applying(&Resource::of(acl)).any(|wider| {
+            let may_have_parts =
+                grants_change(wider) || input.sync.recorded.get(wider) == Some(&AclState::Withheld);
+            wider != acl && is_part_of(acl, wider) && (may_have_parts || input.sync.at_source.contains(wider))
+        });
+        !(is_derived || is_placeholder(acl) || staging::is_guard(acl) || recovery_topics::is_guard(acl))
     });
 }
 
@@ -87,11 +111,7 @@ fn literal_copies<'a>(input: AccessInput<'_>, patterns: impl Iterator<Item = &'a
         let mirrors = input.running_mirrors().filter(move |mirror| {
             acl.covers(&mirror.name) && !is_foreign_deny(input.catalog, input.link, acl, &mirror.name)
         });
-        mirrors.map(|mirror| Acl {
-            pattern_type: PatternType::Literal,
-            resource_name: mirror.name.clone(),
-            ..acl.clone()
-        })
+        mirrors.map(|mirror| literal_copy(acl, &mirror.name))
     });
     copies.take(COPIES_MAX).collect()
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api_model::text::counted;
 use catalog::MirrorTopic;
-use catalog::acls::AclState;
-use kafka::api::acls::Operation::{Alter, Read};
+use kafka::api::acls::Operation::Read;
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
-use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
+use kafka::authorizer::{Authorizer, Requester, Resource, concerns};
 use settings::link_keys::{ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED};
 
 use super::{AccessInput, hidden_topics, is_public, needs, topic};
@@ -17,6 +17,8 @@ use crate::grants::{applying_to, grants_write, is_literal_for};
 use crate::mirrors::has_returning_clients;
 use crate::plan::{AclPlan, AclPlanInput};
 use crate::power;
+use crate::read_only::deny;
+use crate::readers::is_administrator;
 use crate::settings::AclSyncMode;
 use crate::staging;
 
@@ -30,8 +32,7 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
     };
     add_holds(&mut found, input, held);
     found.beyond_prefix = beyond_prefix(input.sync);
-    found.opened_topics = opened_topics(input.sync, plan);
-    found.not_copied.extend(unsynced_patterns(input.sync, plan));
+    found.notes.extend(plan.readers.note());
     found.not_copied.extend(writers_left_behind(input));
     for (side, rules) in [("source", &input.facts.source), ("destination", &input.facts.destination)] {
         if let Some(class) = &rules.custom_class {
@@ -50,19 +51,14 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
         );
         return found;
     }
-    let destination = input.destination_after(plan);
+    found.notes.extend(further_grants(input, plan));
+    let denies = Vec::from_iter(plan.readers.denied.iter().map(deny));
+    let destination = input.destination_after(plan, &denies);
     add_open_topics(&mut found, input, &destination);
     add_closed_mirrors(&mut found, input, &destination);
     found.exposures.extend(admitted_readers(input, &destination, plan));
-    found.unchecked.extend(hidden_topics::describe(input, &destination, plan));
+    found.unchecked.extend(hidden_topics::describe(input, plan));
     found
-}
-
-fn opened_topics(sync: AclPlanInput<'_>, plan: &AclPlan) -> Vec<String> {
-    let written = sync.recorded.iter().filter(|(_, state)| **state == AclState::Written).map(|(acl, _)| acl);
-    let copied: BTreeSet<&Acl> =
-        written.chain(&plan.create).filter(|acl| !plan.delete.contains(*acl)).collect();
-    sync.own_topics.describe_patterns(copied.into_iter())
 }
 
 fn beyond_prefix(sync: AclPlanInput<'_>) -> Vec<String> {
@@ -74,23 +70,27 @@ fn beyond_prefix(sync: AclPlanInput<'_>) -> Vec<String> {
     power::describe(&barred, copied)
 }
 
-/// Describes the grants and revocations that running mirrors lack, because their patterns cover a stopped topic.
-fn unsynced_patterns(sync: AclPlanInput<'_>, plan: &AclPlan) -> Option<String> {
-    let differs = |acl: &&Acl| match sync.at_source.contains(*acl) {
-        true => !sync.at_destination.contains(*acl) && !grants_write(acl) && sync.is_selected(acl),
-        false => sync.settings.mode != AclSyncMode::Additive,
-    };
-    let mut unsynced = plan
-        .remarks
-        .keys()
-        .filter(differs)
-        .filter_map(|acl| Some((acl, sync.mirrors.stopped_beside_running(acl)?)));
-    let (acl, topic) = unsynced.next()?;
-    let verb = if sync.at_source.contains(acl) { "create" } else { "delete" };
+/// Names the grants on the cluster, groups and transactional ids that a user of the source has only at the destination.
+fn further_grants(input: AccessInput<'_>, plan: &AclPlan) -> Option<String> {
+    let sync = input.sync;
+    let is_grant = |acl: &&Acl| acl.permission == Permission::Allow;
+    let users = BTreeSet::from_iter(sync.at_source.iter().filter(is_grant).map(|acl| &acl.principal));
+    let source = Authorizer::new(&input.facts.source, sync.at_source);
+    let grants = sync.at_destination.difference(&plan.delete).filter(is_grant).filter(|acl| {
+        acl.resource_type != ResourceType::Topic
+            && users.contains(&acl.principal)
+            && !sync.own_principals.contains(&*acl.principal)
+            && !sync.written_by_others.contains(*acl)
+            && !sync.settings.is_outside_prefix(acl)
+            && source.allows(Requester::of(acl), acl.operation, &Resource::of(acl)) == Some(false)
+            && !sync.at_source.contains(*acl)
+    });
+    let grants = Vec::from_iter(grants);
+    grants.first()?;
     Some(format!(
-        "the sync leaves {} of the source's changes undone, because they also apply to a stopped topic such as \
-         '{topic}'; for example, {verb} {acl} at the destination",
-        1 + unsynced.count()
+        "users of the source have {} only at the destination; delete those that the source has revoked: {}",
+        counted(grants.len(), "grant"),
+        named(&grants)
     ))
 }
 
@@ -276,9 +276,6 @@ fn is_intended(input: AccessInput<'_>, destination: &Authorizer<'_>, grant: &Acl
     let is_kept = sync.settings.mode == AclSyncMode::Additive
         && sync.recorded.contains_key(grant)
         && !sync.at_source.contains(grant);
-    // An administrator can grant itself anything.
-    let is_administrator = &*grant.principal != EVERY_PRINCIPAL
-        && destination.has_acl(&Resource::cluster())
-        && destination.allows(Requester::of(grant), Alter, &Resource::cluster()) == Some(true);
+    let is_administrator = is_administrator(destination, Requester::of(grant));
     names_the_mirror || is_kept || is_administrator || sync.own_principals.contains(&*grant.principal)
 }

@@ -2,8 +2,10 @@
 //!
 //! - `needs`: lists the resources that Lockstep uses at the destination.
 //! - `holds`: finds the ACLs that would do harm at the destination.
-//! - `derived`: adds the ACLs that keep a mirror closed while its own ACLs are withheld.
-//! - `hidden_topics`: names the copied grants on topics that Lockstep cannot see.
+//! - `derived`: adds the ACLs that give a mirror its users while their own ACLs are withheld.
+//! - `hidden_topics`: finds the grants on topics that Lockstep cannot see.
+//! - `reach`: keeps patterns off the topics for which they were not meant.
+//! - `shared`: finds the grants of both clusters that follow the source's revocations.
 //! - `findings`: compares who may read at the source and at the destination.
 
 pub mod derived;
@@ -11,6 +13,8 @@ pub mod findings;
 mod hidden_topics;
 pub mod holds;
 pub mod needs;
+mod reach;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -20,9 +24,11 @@ use catalog::{Catalog, Link, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, Requester, Resource, Rules, host};
 
+use self::reach::Reach;
 use crate::findings::{Hold, Holds};
 use crate::own_topics::ReadTopics;
 use crate::plan::{self, AclPlan, AclPlanInput};
+use crate::readers::ReaderInput;
 
 /// The inputs of a plan, and what is known of both authorizers.
 #[derive(Clone, Copy)]
@@ -33,19 +39,29 @@ pub struct AccessInput<'a> {
     pub facts: &'a AccessFacts,
     /// The source's ACLs under their own names.
     pub source: &'a Authorizer<'a>,
+    /// The destination's ACLs, with the DENY ACLs of its mirrors that the sync does not see.
+    pub listed: &'a BTreeSet<Acl>,
 }
 
 impl<'a> AccessInput<'a> {
     /// Returns the link's plan without the harmful ACLs, and with the derived ones.
     pub fn plan(self) -> AclPlan {
+        let adoptable = &shared::adoptable(self);
+        AccessInput { sync: AclPlanInput { adoptable, ..self.sync }, ..self }.plan_by_meaning()
+    }
+
+    fn plan_by_meaning(self) -> AclPlan {
         let mut wanted = self.sync.at_source.clone();
         if self.facts.only_destination_knows_ranges() {
             // These ACLs have no effect at the source.
             wanted.retain(|acl| !host::is_range(&acl.host));
         }
         wanted.extend(derived::still_needed(self));
-        wanted.extend(derived::reading_parts(self));
-        let mut held = holds::of_ranges(self, &wanted);
+        wanted.extend(derived::harmless_parts(self));
+        let reach = Reach::of(self, &wanted);
+        wanted.extend(reach.copies.iter().cloned());
+        let mut held = reach.held.clone();
+        held.extend(holds::of_ranges(self, &wanted));
         let mut plan = self.plan_with(&wanted, &held);
 
         let lockouts = holds::of_lockouts(self, &plan);
@@ -54,18 +70,34 @@ impl<'a> AccessInput<'a> {
             held.extend(lockouts);
             plan = self.plan_with(&wanted, &held);
         }
-        let placeholders = derived::placeholders(self, &self.destination_after(&plan));
+        let placeholders = derived::placeholders(self, &self.destination_after(&plan, &[]));
         if !placeholders.is_empty() && self.facts.destination.is_super_user == Some(true) {
             wanted.extend(placeholders.iter().cloned());
             plan = self.plan_with(&wanted, &held);
         }
-        if self.facts.destination.may_be_open() {
-            derived::count_revocations_once(self, &mut plan);
-        }
+        derived::count_revocations_once(self, &mut plan);
         let keeps_own_access = holds::keep_own_access(self, &mut plan);
         plan.depends_on_super_user =
             keeps_own_access || !placeholders.is_empty() || held.values().any(Hold::protects_lockstep);
+        if self.facts.has_all_acls {
+            let Self {
+                catalog,
+                link,
+                source,
+                listed,
+                sync: AclPlanInput { settings, own_principals, .. },
+                ..
+            } = self;
+            let destination = &self.destination_after(&plan, &[]);
+            let readers =
+                ReaderInput { catalog, link, settings, own_principals, source, destination, listed };
+            let readers =
+                readers.plan(&self.running_mirrors().map(|mirror| (&*mirror.name, mirror)).collect());
+            plan.readers = readers;
+        }
+        held.retain(|acl, hold| reach.held.get(acl) != Some(hold));
         plan.findings = findings::of(self, &plan, &held);
+        reach.add_findings(&mut plan.findings);
         plan
     }
 
@@ -73,14 +105,19 @@ impl<'a> AccessInput<'a> {
         plan::plan(AclPlanInput { at_source: wanted, held, ..self.sync })
     }
 
-    /// Returns the destination as it is once all nodes have carried out the plan.
-    fn destination_after(self, plan: &'a AclPlan) -> Authorizer<'a> {
+    /// Returns the destination as it is once all nodes have carried out the plan, and created the `further` ACLs.
+    fn destination_after(self, plan: &'a AclPlan, further: &'a [Acl]) -> Authorizer<'a> {
         let denies = plan.creations(Permission::Deny);
         let blocked = plan.blocked(&denies);
         let created = plan.create.iter().filter(|acl| !blocked.contains_key(*acl));
         Authorizer::new(
             &self.facts.destination,
-            self.sync.at_destination.difference(&plan.delete).chain(created),
+            self.sync
+                .at_destination
+                .difference(&plan.delete)
+                .chain(created)
+                .chain(plan.replaced.values().flatten())
+                .chain(further),
         )
     }
 

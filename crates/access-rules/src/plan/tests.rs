@@ -1,3 +1,5 @@
+use kafka::authorizer::{Authorizer, Rules};
+
 use super::*;
 use crate::fixture::{acl, acls};
 
@@ -15,6 +17,8 @@ struct World {
     from_destination: BTreeSet<Acl>,
     written_by_others: BTreeSet<Acl>,
     mirrors: DestinationMirrors,
+    adoptable: BTreeSet<Acl>,
+    kept_users: BTreeSet<Arc<str>>,
 }
 
 fn world(configs: &[(&str, &str)]) -> World {
@@ -31,6 +35,8 @@ fn world(configs: &[(&str, &str)]) -> World {
         from_destination: BTreeSet::new(),
         written_by_others: BTreeSet::new(),
         mirrors: DestinationMirrors::default(),
+        adoptable: BTreeSet::new(),
+        kept_users: BTreeSet::new(),
     }
 }
 
@@ -64,11 +70,6 @@ impl World {
         self
     }
 
-    fn failed_over(mut self) -> Self {
-        self.mirrors.has_failed_over = true;
-        self
-    }
-
     fn plan(&self) -> AclPlan {
         let own = BTreeSet::from(["User:lockstep".to_owned()]);
         let Self {
@@ -79,7 +80,11 @@ impl World {
             from_destination,
             written_by_others,
             mirrors,
+            adoptable,
+            kept_users,
         } = self;
+        let closed = Rules { configured_open: Some(false), ..Rules::default() };
+        let destination = Authorizer::new(&closed, at_destination);
         let own = &own;
         plan(AclPlanInput {
             at_source,
@@ -92,6 +97,10 @@ impl World {
             own_topics: &OwnTopics::default(),
             written_by_others,
             mirrors,
+            adoptable,
+            moved_users: &MovedUsers::of(&mirrors.stopped, &destination, at_destination.iter()),
+            local_topics: &["orders-new".into()].into(),
+            kept_users: Some(kept_users),
         })
     }
 
@@ -257,7 +266,8 @@ fn deletions_above_the_percentage_limit_are_blocked() {
         (10, 30, 10, false),
     ] {
         let mut plan = has(gone, of);
-        let message = plan.guard_mass_deletion(percent);
+        let limited = world(&[("acl.sync.delete.max.percent", &percent.to_string())]).settings;
+        let message = plan.guard_mass_deletion(&limited);
         let what = format!("{gone} of {of}, {percent} percent");
         assert_eq!(
             (plan.delete.len(), message.is_none()),
@@ -271,9 +281,11 @@ fn deletions_above_the_percentage_limit_are_blocked() {
             );
         }
     }
-    // The limit also applies to withheld ACLs.
+    // By default, the limit applies only to a doubtful list. It covers the withheld ACLs too.
     let mut withheld = world(&[]).recorded(&names[..12], AclState::Withheld).plan();
-    assert!(withheld.record.len() == 12 && withheld.guard_mass_deletion(50).is_some());
+    assert_eq!(withheld.guard_mass_deletion(&world(&[]).settings), None);
+    withheld.doubt = Some("is empty");
+    assert!(withheld.record.len() == 12 && withheld.guard_mass_deletion(&world(&[]).settings).is_some());
     assert!(withheld.record.is_empty());
 }
 
@@ -286,12 +298,52 @@ fn additive_mode_deletes_nothing_and_adds_a_remark() {
 }
 
 #[test]
-fn nothing_is_deleted_while_a_mirror_was_failed_over() {
+fn a_stop_keeps_only_the_acls_that_its_clients_can_need() {
+    const OTHERS: [&str; 2] =
+        ["ALLOW User:a READ TOPIC LITERAL payments *", "ALLOW User:b READ GROUP LITERAL b *"];
+    let all = [READ, GROUP, OTHERS[0], OTHERS[1]];
     for mode in ["owned", "mirror"] {
-        let world = world(&[("acl.sync.mode", mode)]).at_destination(&[READ]).written(&[READ]).failed_over();
-        assert!(world.changes().is_empty());
-        assert!(world.plan().remarks[&acl(READ)].contains("was failed over"));
+        let world = world(&[("acl.sync.mode", mode)]).at_destination(&all).written(&all);
+        let plan = world.stopped("orders").mirrored("payments").plan();
+        assert_eq!(plan.delete, acls(&OTHERS));
+        assert!(plan.remarks[&acl(GROUP)].contains("may have moved with a stopped topic"));
     }
+}
+
+#[test]
+fn a_revoked_pattern_leaves_the_running_mirrors_and_stays_on_the_topics_of_the_moved_clients() {
+    const PATTERN: &str = "ALLOW User:a READ TOPIC PREFIXED ord *";
+    let revoked = || world(&[]).at_destination(&[PATTERN]).written(&[PATTERN]).stopped("orders");
+    assert!(revoked().changes().is_empty(), "no mirror runs under the pattern");
+    let plan = revoked().mirrored("ordinals").plan();
+    let copies = acls(&[READ, "ALLOW User:a READ TOPIC LITERAL orders-new *"]);
+    assert_eq!((plan.delete, plan.replaced), (acls(&[PATTERN]), [(acl(PATTERN), copies)].into()));
+}
+
+#[test]
+fn the_part_of_a_withheld_grant_ends_once_the_stop_has_created_the_whole() {
+    const ALL: &str = "ALLOW User:a ALL TOPIC LITERAL orders *";
+    let world = world(&[]).at_source(&[ALL]).at_destination(&[ALL, READ]).written(&[ALL, READ]);
+    assert_eq!(world.stopped("orders").changes(), [line("delete", READ)]);
+}
+
+#[test]
+fn a_grant_of_both_clusters_follows_its_revocation() {
+    let shared =
+        |text| World { adoptable: acls(&[text]), ..world(&[]).at_destination(&[text]).mirrored("orders") };
+    assert_eq!(shared(READ).at_source(&[READ]).changes(), [line("Written", READ)]);
+    assert_eq!(shared(WRITE).at_source(&[WRITE]).changes(), [line("Withheld", WRITE)]);
+    assert_eq!(shared(WRITE).recorded(&[WRITE], AclState::Withheld).changes(), [line("delete", WRITE)]);
+}
+
+#[test]
+fn no_copy_lets_a_user_delete_a_mirror_unless_an_older_version_has_made_it() {
+    const DELETE: &str = "ALLOW User:a DELETE TOPIC LITERAL orders *";
+    let new = || world(&[]).at_source(&[DELETE]).mirrored("orders");
+    assert_eq!(new().changes(), [line("Withheld", DELETE)]);
+    let copied = || new().at_destination(&[DELETE]).written(&[DELETE]);
+    assert_eq!(copied().changes(), [line("delete", DELETE)]);
+    assert!(World { kept_users: ["User:a".into()].into(), ..copied() }.changes().is_empty());
 }
 
 #[test]
@@ -367,15 +419,14 @@ fn acls_of_a_stopped_mirror_are_unchanged_and_reported() {
         let created = world().at_source(&[READ, WRITE_ALL]);
         assert_eq!(created.changes(), [line("Withheld", WRITE_ALL)], "future mirrors need the ACL");
         assert!(created.plan().remarks[&acl(READ)].contains("which has stopped"));
-        let revoked = world().at_destination(&[READ, WRITE_ALL]).written(&[READ, WRITE_ALL]);
-        assert!(revoked.changes().is_empty());
         for text in [READ, WRITE_ALL] {
+            let revoked = world().at_destination(&[text]).written(&[text]);
+            assert!(revoked.changes().is_empty() && revoked.plan().errors.is_empty());
             assert!(
                 revoked.plan().remarks[&acl(text)]
                     .contains("it is kept: it applies to mirror topic 'orders'")
             );
         }
-        assert!(revoked.plan().errors.is_empty());
         let withheld = world().at_source(&[WRITE]).recorded(&[WRITE], AclState::Withheld);
         assert_eq!(withheld.changes(), [line("forget", WRITE)]);
         // The record may still be needed while the stop is in progress.
@@ -389,14 +440,9 @@ fn a_blocked_deletion_that_leaves_a_mirror_writable_is_an_error() {
     let revoked = || open().stopped("orders");
     let withheld = || open().stopped("orders").at_source(&[WRITE_ALL]);
     assert!(withheld().changes().is_empty(), "only a withdrawal deletes the pattern");
-    for world in [revoked(), open().failed_over()] {
-        assert!(world.changes().is_empty());
-        let error = &world.plan().errors[&acl(WRITE_ALL)];
-        assert!(
-            error.starts_with("it allows writes to mirror topic 'payments': delete it manually"),
-            "{error}"
-        );
-    }
+    assert!(revoked().changes().is_empty());
+    let error = &revoked().plan().errors[&acl(WRITE_ALL)];
+    assert!(error.starts_with("it allows writes to mirror topic 'payments': delete it manually"), "{error}");
     let additive = world(&[("acl.sync.mode", "additive")]).at_destination(&[WRITE_ALL]).written(&[WRITE_ALL]);
     assert!(additive.mirrored("payments").plan().errors.is_empty(), "the operator chose additive mode");
 }

@@ -10,7 +10,7 @@ use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
 
 use crate::deny_overlap::{self, MissingDenies};
-use crate::grants::{grants_write_by_pattern, is_literal_for, is_part_of, narrowed};
+use crate::grants::{grants_change_by_pattern, is_literal_for, is_part_of, narrowed};
 use crate::placeholder::is_placeholder;
 use crate::record::RecordedAcls;
 use crate::settings::{AclSettings, WriteOnMirrors};
@@ -72,7 +72,7 @@ impl StopPlanInput<'_> {
     /// Returns the prefixed and wildcard grants that were withheld from the topic.
     pub fn write_patterns(&self) -> Vec<Acl> {
         let is_withheld =
-            |acl: &&Acl| grants_write_by_pattern(acl) && acl.covers(self.topic) && self.is_selected(acl);
+            |acl: &&Acl| grants_change_by_pattern(acl) && acl.covers(self.topic) && self.is_selected(acl);
         match self.at_source {
             _ if self.settings.write_on_mirrors != WriteOnMirrors::AtStop => Vec::new(),
             Some(all) => all.iter().filter(is_withheld).cloned().collect(),

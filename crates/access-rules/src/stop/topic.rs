@@ -18,7 +18,7 @@ use super::destination::{KnownAcls, Refusals};
 use super::plan::StopPlanInput;
 use crate::denied_writes::BlanketDenies;
 use crate::deny_overlap::MissingDenies;
-use crate::grants::{applying_to, grants_write, grants_write_by_pattern, narrowed};
+use crate::grants::{applying_to, grants_change, grants_change_by_pattern, grants_write, narrowed};
 use crate::homes::Homes;
 use crate::record::{self, RecordedAcls};
 use crate::settings::AclSettings;
@@ -88,7 +88,7 @@ impl TopicAcls<'_> {
             let written = self
                 .recorded
                 .iter()
-                .filter(|(acl, state)| **state == AclState::Written && !grants_write(acl));
+                .filter(|(acl, state)| **state == AclState::Written && !grants_change(acl));
             acls.extend(written.map(|(acl, _)| acl.clone()));
         }
         if destination.ignores_ranges {
@@ -183,7 +183,7 @@ pub fn listed(acls: &BTreeSet<Acl>) -> String {
 impl SetInput<'_> {
     /// Returns the source's known DENY ACLs that limit a write pattern among `acls`, on any topic.
     pub fn denies_limiting(&self, acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let patterns = Vec::from_iter(acls.iter().filter(|acl| grants_write_by_pattern(acl)));
+        let patterns = Vec::from_iter(acls.iter().filter(|acl| grants_change_by_pattern(acl)));
         if patterns.is_empty() {
             return BTreeSet::new();
         }

@@ -107,8 +107,9 @@ impl Catalog {
         if link.own_configs() != expected {
             return Err(CommandError::Stale(format!("link '{}'", link.name)));
         }
-        let Link { configs, defaulted, .. } = link.with_own_configs(configs);
+        let Link { configs, defaulted, kept_users, .. } = link.with_own_configs(configs);
         link.prepare_schemas(&configs)?;
+        link.kept_users = kept_users;
         link.has_used_filler_records |=
             tracks_fillers && fillers::replaces_record_method(&link.configs, &configs);
         // Only a change of the key restarts auto-create, so applying the same configs again does not.

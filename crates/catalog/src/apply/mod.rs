@@ -293,6 +293,10 @@ impl Catalog {
             Action::RecordAccess { link, differences } => {
                 Ok(self.link_mut(&link)?.record_access(differences, at_ms))
             }
+            Action::RecordRevocations { link, acls, expects_own_grant } => {
+                Ok(self.link_mut(&link)?.revocations.record(acls, expects_own_grant, at_ms))
+            }
+            Action::KeepUsers { link, users } => Ok(self.link_mut(&link)?.keep_users(users)),
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::AdvanceDeletion { mirror, source_topic_id, producer, step } => {
                 self.advance_deletion(&mirror, source_topic_id, producer, step, at_ms)

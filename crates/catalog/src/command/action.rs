@@ -684,6 +684,17 @@ pub enum Action {
         link: LinkId,
         topics: crate::latest::LatestTopics,
     },
+    /// Remembers ACLs that the link's source has lost, and forgets the expired ones.
+    RecordRevocations {
+        link: LinkId,
+        acls: Vec<crate::acls::AclBinding>,
+        expects_own_grant: bool,
+    },
+    /// Lists the users who keep their access after the upgrade, unless the link has that list already.
+    KeepUsers {
+        link: LinkId,
+        users: std::collections::BTreeSet<Arc<str>>,
+    },
 }
 
 impl Action {

@@ -12,6 +12,8 @@ use crate::{Link, Outcome};
 
 /// The maximum number of users in each list. The others are only counted.
 pub const USERS_MAX: usize = 100;
+/// A link with more users than this to list in [`Link::kept_users`] keeps all.
+pub const KEPT_USERS_MAX: usize = 1_000;
 /// A difference that concerns more mirrors than this counts for all of them.
 pub const TOPICS_MAX: usize = 20;
 /// The maximum length of a difference's description, which names a few resources.
@@ -69,6 +71,23 @@ pub struct RecordedAccess {
 impl Link {
     /// The config key that names the users whose differences do not lower the protection.
     pub const ACCEPTED_DIFFERENCES_KEY: &str = "acl.sync.accepted.differences";
+
+    /// The config key that names the users who may read a mirror although its source refuses them.
+    pub const ACCEPTED_READERS_KEY: &str = "acl.sync.accepted.readers";
+
+    /// Returns true if the upgrade must not take the user's access away.
+    pub fn keeps_access_of(&self, principal: &str) -> bool {
+        self.kept_users.as_ref().is_none_or(|users| users.contains(principal))
+    }
+
+    /// Sets [`Self::kept_users`] once.
+    pub(crate) fn keep_users(&mut self, users: BTreeSet<Arc<str>>) -> Outcome {
+        if self.kept_users.is_some() || users.len() > KEPT_USERS_MAX {
+            return Outcome::Unchanged;
+        }
+        self.kept_users = Some(users);
+        Outcome::Done
+    }
 
     /// Replaces the differences. A dry run calls this on its own copy of the link.
     pub fn record_access(&mut self, differences: AccessDifferences, at_ms: i64) -> Outcome {

@@ -104,7 +104,12 @@ impl Link {
     pub fn with_own_configs(&self, mut configs: Configs) -> Self {
         let defaulted =
             self.defaulted.as_ref().map(|_| fill(&mut configs, |row| self.configs.contains_key(row.key)));
-        Self { configs, defaulted, ..self.clone() }
+        let readers = configs.get(Self::ACCEPTED_READERS_KEY);
+        let names_readers = defaulted.is_some()
+            && readers.is_some()
+            && readers != self.configs.get(Self::ACCEPTED_READERS_KEY);
+        let kept_users = if names_readers { Some(BTreeSet::new()) } else { self.kept_users.clone() };
+        Self { configs, defaulted, kept_users, ..self.clone() }
     }
 
     /// Gives a new link every default.
@@ -112,6 +117,7 @@ impl Link {
     pub fn with_defaults(mut self) -> Self {
         self.defaulted = Some(fill(&mut self.configs, |_| true));
         self.skips_only_tools = true;
+        self.kept_users = Some(BTreeSet::new());
         self
     }
 

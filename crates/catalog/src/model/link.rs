@@ -55,6 +55,10 @@ pub struct Link {
     pub skips_only_tools: bool,
     /// Set while the link starts its mirrors at `latest`, once the source's topics have been listed.
     pub latest_topics: Option<crate::latest::LatestTopics>,
+    pub revocations: crate::revocations::Revocations,
+    /// The users who keep the access that a link of version 0.5.0 had given them. `None` stands for all, until they are
+    /// listed.
+    pub kept_users: Option<BTreeSet<Arc<str>>>,
 }
 
 impl Link {

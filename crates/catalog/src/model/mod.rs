@@ -74,6 +74,7 @@ pub mod read_only;
 pub mod relays;
 pub mod replaced_configs;
 pub mod restored_offsets;
+pub mod revocations;
 pub mod risks;
 pub mod schema_scope;
 pub mod schemas;

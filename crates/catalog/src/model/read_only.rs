@@ -1,5 +1,5 @@
-//! The DENY ACLs that keep other writers out of the mirrors of a link with `mirror.read.only` (ADR 23), and readers out
-//! of a mirror that is [hidden](crate::hiding).
+//! The DENY ACLs that keep other writers out of the mirrors of a link with `mirror.read.only` (ADR 23), readers out of a
+//! mirror that is [hidden](crate::hiding), and the readers whom a source refuses out of its mirror (ADR 10).
 //!
 //! Kafka does not record who created an ACL. A DENY is therefore recorded before it is created, and only if it was
 //! absent. It is forgotten some time after its deletion.
@@ -32,6 +32,17 @@ pub enum Denial {
     Writes,
     /// It includes DESCRIBE, because a subscriber of a pattern fails on a topic that it can list but not read.
     Everything,
+    /// The source refuses this reader.
+    Reads,
+    /// The source has revoked the reader's grant, so the DENY outlasts the mirror.
+    RevokedReads,
+    /// The source also hides the topic from this reader.
+    Describes,
+}
+
+impl Denial {
+    /// The kinds that give a mirror the readers of its source.
+    pub const OF_READERS: [Self; 3] = [Self::Reads, Self::RevokedReads, Self::Describes];
 }
 
 /// A [`DeniedWriter`] with [`Denial::Writes`], as the released formats and commands have it.
@@ -48,7 +59,7 @@ impl From<TopicWriter> for DeniedWriter {
 }
 
 impl Action {
-    /// Returns the command that records these ACLs. An older member can apply it unless one of them hides a topic.
+    /// Returns the command that records these ACLs. An older member can apply it if they deny only writes.
     pub fn record_denies(link: LinkId, denied: &[DeniedWriter], state: Option<DenyState>) -> Self {
         match denied.iter().map(DeniedWriter::as_writer).collect() {
             Some(writers) => Self::RecordDenies { link, writers, state },
@@ -76,10 +87,14 @@ impl DeniedWriter {
     /// Returns the literal DENY for the principal on every host.
     pub fn acl(&self) -> AclBinding {
         const ALL: i8 = 2;
+        const READ: i8 = 3;
+        const DESCRIBE: i8 = 8;
         let of_writes = AclBinding { principal: self.principal.clone(), ..blocking_acl(&self.topic) };
         match self.denial {
             Denial::Writes => of_writes,
             Denial::Everything => AclBinding { operation: ALL, ..of_writes },
+            Denial::Reads | Denial::RevokedReads => AclBinding { operation: READ, ..of_writes },
+            Denial::Describes => AclBinding { operation: DESCRIBE, ..of_writes },
         }
     }
 
@@ -96,15 +111,20 @@ impl Link {
         is_enabled(&self.configs, Self::READ_ONLY_KEY)
     }
 
-    /// Returns true if only the mirror's stop may open the topic. After a failed set-up, the topic belongs to somebody
-    /// else, unless it is a former source.
+    /// Returns true if only the mirror's stop may open the topic.
     pub fn keeps_closed(&self, topic: &str) -> bool {
+        let is_closed =
+            self.is_read_only() || (self.homes.closed_mirrors.contains(topic) && self.withholds_writes());
+        is_closed && self.has_unstopped_mirror(topic)
+    }
+
+    /// Returns true if the topic is or becomes a mirror that has not stopped. After a failed set-up, the topic belongs to
+    /// somebody else, unless it is a former source.
+    fn has_unstopped_mirror(&self, topic: &str) -> bool {
         let Some(mirror) = self.mirrors.get(topic) else { return false };
         let has_topic =
             mirror.producer.is_some() || mirror.former_source.is_some() || mirror.first_failure().is_none();
-        let is_closed =
-            self.is_read_only() || (self.homes.closed_mirrors.contains(topic) && self.withholds_writes());
-        is_closed && has_topic && mirror.status != MirrorStatus::Stopped
+        has_topic && mirror.status != MirrorStatus::Stopped
     }
 
     /// Returns true if the link may have a mirror that it keeps closed.
@@ -126,6 +146,8 @@ impl Link {
             Denial::Everything => {
                 self.mirrors.get(&denied.topic).is_some_and(|mirror| mirror.is_to_be_hidden())
             }
+            Denial::Reads | Denial::Describes => self.has_unstopped_mirror(&denied.topic),
+            Denial::RevokedReads => true,
         }
     }
 
@@ -135,6 +157,9 @@ impl Link {
             Denial::Writes => self.may_close(topic),
             Denial::Everything => {
                 self.mirrors.get(topic).is_some_and(|mirror| mirror.is_to_be_hidden() && !mirror.is_fenced())
+            }
+            Denial::Reads | Denial::RevokedReads | Denial::Describes => {
+                self.has_unstopped_mirror(topic) && !self.mirrors[topic].is_fenced()
             }
         }
     }

@@ -171,7 +171,7 @@ impl Catalog {
             let state = self.block_state(&link.source_cluster_id, topic);
             return state.is_some_and(|state| state != BlockState::Requested);
         }
-        [Denial::Writes, Denial::Everything].into_iter().any(|denial| {
+        [Denial::Writes, Denial::Everything].into_iter().chain(Denial::OF_READERS).any(|denial| {
             let denied = DeniedWriter { topic: topic.into(), principal: acl.principal.clone(), denial };
             *acl == AclBinding { resource_name: acl.resource_name.clone(), ..denied.acl() }
                 && self.is_read_only_deny(&link.source_cluster_id, &denied)

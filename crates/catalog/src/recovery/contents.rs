@@ -6,6 +6,7 @@ use super::{COUNTER_MARGIN, LinkRecord};
 use crate::cuts::{LinkCuts, MirrorCut, STAGING_PREFIX, Verdict};
 use crate::homes::{LinkHomes, WayBack};
 use crate::link_operation::{Operations, Phase};
+use crate::revocations::Revocations;
 use crate::risks::RiskKind;
 use crate::schemas::SchemaSync;
 use crate::unfinished::UnfinishedStops;
@@ -63,6 +64,8 @@ impl LinkRecord {
             homes: of_homes(catalog, link),
             // These times order removals. A new fleet begins the waits again.
             abandoned_offsets: Default::default(),
+            // The list can be as large as the record of ACLs, and no failover needs it.
+            revocations: Revocations { acls: Default::default(), ..link.revocations },
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.

@@ -19,6 +19,8 @@ pub(super) fn select(link: &mut Link) {
     link.defaulted = None;
     link.skips_only_tools = false;
     link.latest_topics = None;
+    link.revocations = Default::default();
+    link.kept_users = None;
     link.access = Default::default();
     link.share_groups = Default::default();
     link.risks.retain(|kind, _| is_read(kind));

@@ -187,6 +187,8 @@ table! {
         "An active group is usually one round behind. Wait for the sync, and see what remains.";
 
     AclsPending in Acls: Warning => "If this stays after the next round, see what holds the sync back.";
+    AclsRevoked in Acls: api_model::Severity::Ok =>
+        "If that was intended, do nothing. If it was an accident, these commands create the ACLs at the source again.";
     ReaderAdmitted in Acls: Warning => "Change the destination's ACLs, or accept the reader.";
     /// `patterns` are the patterns of the link's filters that cover more than the needed grants.
     GrantsNeeded { patterns: &'a [String] } in Acls: Warning => advice::for_grants(patterns);

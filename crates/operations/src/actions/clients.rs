@@ -78,7 +78,7 @@ pub async fn before_stop(
         true => (not_compared("the source cannot be read"), AccessFacts::default()),
         false => compare(api, catalog, link, &running, stop_forecast::time_limit(kind)).await,
     };
-    let mut warnings = access.opened_topics;
+    let mut warnings = access.notes;
     if kind == StopKind::FailOver {
         warnings.extend(access.of_failover);
     }
@@ -121,7 +121,7 @@ fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic]) -> Option<String> {
 #[derive(Default)]
 pub struct AccessFacts {
     of_failover: Option<String>,
-    opened_topics: Vec<String>,
+    notes: Vec<String>,
     /// What the link's manager would record for these mirrors. It is `None` unless the ACLs and the logins are known.
     pub verdict: Option<Verdict>,
 }
@@ -158,7 +158,7 @@ pub fn compare<'a>(
         let (logins, known_logins) = logins.unwrap_or_else(|why| (Err(why), None));
         let facts = access.iter().flatten().next().map(|found| AccessFacts {
             of_failover: found.failover_warning.clone(),
-            opened_topics: found.opened_topics.clone(),
+            notes: found.notes.clone(),
             verdict: known_logins.map(|logins| found.comparison.verdict(&logins)),
         });
         let access =

@@ -158,10 +158,17 @@ pub(crate) fn submit<'a>(
         if has_plan && validate_only {
             Box::pin(link_access::add_to(&mut row.body, api, &applied.catalog, &link, &at_source)).await;
         }
-        if should_probe && link.is_read_only() {
+        if should_probe {
             let planned = row.body.plan.iter().flat_map(|plan| &plan.mirrored);
             let topics = planned.map(|mirror| Arc::from(mirror.mirror_topic_name.as_str())).collect();
-            row.body.warnings.extend(super::read_only::warnings(api, &applied.catalog, &link, topics).await);
+            row.body
+                .warnings
+                .extend(super::read_only::reader_warnings(api, &applied.catalog, &link, &topics).await);
+            if link.is_read_only() {
+                row.body
+                    .warnings
+                    .extend(super::read_only::warnings(api, &applied.catalog, &link, topics).await);
+            }
         }
         let action = match new.source.clone() {
             Some(source) if creates_both_halves => {

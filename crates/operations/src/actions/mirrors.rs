@@ -66,8 +66,9 @@ pub fn create<'a>(
         let with_trial = api.catalog();
         let plan = api.planner.plan(&api.clients, &with_trial.catalog, link, &request);
         let mut plan = within(CHECK_TIMEOUT, either_cluster_of(link), plan).await?;
+        let topics = BTreeSet::from([plan.mirror_topic.as_str().into()]);
+        plan.warnings.extend(super::read_only::reader_warnings(api, &applied.catalog, link, &topics).await);
         if link.is_read_only() {
-            let topics = BTreeSet::from([plan.mirror_topic.as_str().into()]);
             plan.warnings.extend(super::read_only::warnings(api, &applied.catalog, link, topics).await);
         }
         if validate_only {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access_rules::grants::{Topics, covers_any, grants_write};
+use access_rules::grants::{Topics, covers_any, grants_change};
 use access_rules::mirrors::awaiting_withdrawal;
 use access_rules::read_only::placed;
 use access_rules::record;
@@ -304,7 +304,7 @@ fn changes_acls(catalog: &Catalog, link: &Link, work: &Work) -> bool {
     }
     let withholds_grant = AclSettings::of(&link.configs).is_some()
         && record::recorded(catalog, &link.id).iter().any(|(acl, state)| {
-            *state == AclState::Withheld && grants_write(acl) && covers_any(acl, &topics)
+            *state == AclState::Withheld && grants_change(acl) && covers_any(acl, &topics)
         });
     withholds_grant || !placed(catalog, link, |topic| topics.contains(topic)).is_empty()
 }

@@ -23,6 +23,21 @@ pub(super) async fn warnings(api: &Api, catalog: &Catalog, link: &Link, topics: 
     read_only::preview(&destination, catalog, link, &topics).await
 }
 
+/// Names the readers whom new mirrors of these names would deny, and the mirrors that would wait because no DENY can do that.
+pub(super) async fn reader_warnings(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    topics: &Topics,
+) -> Vec<String> {
+    match api.clients.both(catalog, link) {
+        Ok((source, destination)) => {
+            Box::pin(read_only::readers::preview(&source, &destination, catalog, link, topics)).await
+        }
+        Err(error) => vec![format!("the readers of the mirrors were not checked: {error}")],
+    }
+}
+
 /// Waits for the removal of the ACLs that only this link knows of, and names those that stay.
 pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<String> {
     let left = |catalog: &Catalog| placed(catalog, link, |topic| !link.keeps_closed(topic));

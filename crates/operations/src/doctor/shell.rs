@@ -68,6 +68,10 @@ impl ClusterFacts {
         self.tools().change_acl("remove", acl)
     }
 
+    pub fn restore(&self, acl: &Acl) -> String {
+        self.tools().change_acl("add", acl)
+    }
+
     pub fn deny_writes(&self, principal: &str, topics: &[&Resource]) -> Vec<String> {
         let who = flag("deny-principal", principal);
         let command =

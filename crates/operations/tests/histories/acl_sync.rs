@@ -14,7 +14,7 @@ use access_rules::upstream::origin_acls;
 use access_rules::write_block::{self, BlockStep};
 use access_rules::{inventory, own_groups, read_only, record};
 use catalog::acls::AclState;
-use catalog::read_only::DenyState;
+use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::write_blocks::BlockChange;
 use catalog::{Action, Link, LinkId, MirrorTopic};
 use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
@@ -45,6 +45,8 @@ impl World {
         self.auto_create(&self.link(id))?;
         self.take_inventory(&self.link(id), true)?;
         let link = self.link(id);
+        self.withdraw_patterns(&link, &Topics::new())?;
+        self.create_patterns(&link)?;
         self.sync_acls(&link, requests)?;
         self.name_opened_groups(&link);
         self.close_mirrors(&link, &running(&link).iter().map(|mirror| mirror.name.clone()).collect())?;
@@ -110,10 +112,13 @@ impl World {
         self.judge.warnings.extend(plan.findings.warnings().into_iter().map(|text| (site, text)));
         let denies = plan.creations(Permission::Deny);
         let blocked = plan.blocked(&denies);
-        let created =
+        let mut created =
             BTreeSet::from_iter(plan.create.iter().filter(|acl| !blocked.contains_key(*acl)).cloned());
         self.record_acls(&link.id, plan.record.clone())?;
         if requests == Requests::Answered {
+            created.extend(plan.replaced.values().flatten().cloned());
+            self.place_denies(link, &plan.readers.missing)?;
+            self.lift_denies(link, &plan.readers.obsolete)?;
             self.write_acls(link, &created)?;
             plan.delete.iter().for_each(|acl| self.delete_acl(site, acl));
             return Ok(());
@@ -125,12 +130,14 @@ impl World {
             first.iter().for_each(|acl| self.create_acl(site, acl));
             let deleted =
                 plan.delete.iter().filter(|acl| first.is_empty() || acl.permission == Permission::Allow);
-            deleted.for_each(|acl| self.delete_acl(site, acl));
+            deleted
+                .filter(|acl| !plan.replaced.contains_key(*acl))
+                .for_each(|acl| self.delete_acl(site, acl));
         }
         Ok(())
     }
 
-    fn record_acls(
+    pub fn record_acls(
         &mut self,
         id: &LinkId,
         states: impl IntoIterator<Item = (Acl, Option<AclState>)>,
@@ -143,12 +150,12 @@ impl World {
         self.apply(Action::RecordAcls { link: id.clone(), as_of_ms: None, changes })
     }
 
-    fn write_acls(&mut self, link: &Link, acls: &BTreeSet<Acl>) -> Played {
+    pub fn write_acls(&mut self, link: &Link, acls: &BTreeSet<Acl>) -> Played {
         acls.iter().for_each(|acl| self.create_acl(destination(link), acl));
         self.record_acls(&link.id, acls.iter().map(|acl| (acl.clone(), Some(AclState::Written))))
     }
 
-    /// Opens a fenced mirror to its clients. Each write pattern stays expanded, as it does when it has an obstacle.
+    /// Opens a fenced mirror to its clients. It gets copies of the write patterns, which may arrive afterwards.
     pub fn write_acls_at_stop(&mut self, link: &Link, mirror: &MirrorTopic, reads_source: bool) -> Played {
         self.open_mirror(link, &mirror.name)?;
         let Some(settings) = AclSettings::of(&link.configs) else { return Ok(()) };
@@ -184,22 +191,29 @@ impl World {
         let plan = facts.plan(&topics, |writer| catalog.deny(&link.destination_cluster_id, writer).is_some());
         let mut writers = Vec::from_iter(plan.denied);
         writers.retain(|writer| !facts.acls.contains(&read_only::deny(writer)));
+        self.place_denies(link, &writers)
+    }
+
+    fn place_denies(&mut self, link: &Link, writers: &[DeniedWriter]) -> Played {
         if writers.is_empty() {
             return Ok(());
         }
-        writers.iter().for_each(|writer| self.create_acl(site, &read_only::deny(writer)));
-        self.apply(Action::record_denies(link.id.clone(), &writers, Some(DenyState::Placed)))
+        writers.iter().for_each(|writer| self.create_acl(destination(link), &read_only::deny(writer)));
+        self.apply(Action::record_denies(link.id.clone(), writers, Some(DenyState::Placed)))
     }
 
     fn open_mirror(&mut self, link: &Link, name: &str) -> Played {
-        let writers = read_only::placed(&self.fleet.catalog, link, |topic| topic == name);
-        for writer in &writers {
+        self.lift_denies(link, &read_only::placed(&self.fleet.catalog, link, |topic| topic == name))
+    }
+
+    fn lift_denies(&mut self, link: &Link, writers: &[DeniedWriter]) -> Played {
+        for writer in writers {
             if self.fleet.catalog.is_read_only_deny(&link.destination_cluster_id, writer) {
                 self.delete_acl(destination(link), &read_only::deny(writer));
             }
         }
         for state in [Some(DenyState::Lifted), None].into_iter().filter(|_| !writers.is_empty()) {
-            self.apply(Action::record_denies(link.id.clone(), &writers, state))?;
+            self.apply(Action::record_denies(link.id.clone(), writers, state))?;
         }
         Ok(())
     }
@@ -227,7 +241,9 @@ impl World {
                             cluster_id,
                             std::slice::from_ref(&block),
                         );
-                        let grants = write_block::copied_write_grants(catalog, id, cluster_id, &closing);
+                        self.withdraw_patterns(&link, &closing)?;
+                        let grants =
+                            write_block::copied_write_grants(&self.fleet.catalog, id, cluster_id, &closing);
                         grants.iter().for_each(|grant| self.delete_acl(site, grant));
                         self.close_mirrors(&link, &closing)?;
                         self.delete_acl(site, &block);

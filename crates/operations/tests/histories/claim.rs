@@ -5,10 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access_rules::after_move::{self, Logins};
-use api_model::ProblemKind::{
-    self, AccessLost, GroupOffsetObsolete, LossNotChecked, MirrorReturns, MirrorWritable,
-    ShareGroupsNotSynced, UpstreamRisk,
-};
 use api_model::{ProtectionLevel, RiskSeverity};
 use assessment::protection::{Assessment, Facts, Finding};
 use assessment::snapshot::FleetSnapshot;
@@ -17,13 +13,11 @@ use catalog::stop::StopKind;
 use catalog::whereabouts::{Side, Sighting};
 use catalog::{Action, Command, Link};
 use data_path::status::readings::Check;
-use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
-use offset_rules::plan::original;
+use kafka::api::acls::{Acl, Permission, ResourceType};
 use operations::views::link_operation::OperationPlan;
 
-use crate::cluster::partition;
-use crate::events::{Group, Reader, Rule, Site, Stream};
-use crate::fleet::{destination, running, source};
+use crate::events::{Group, Reader, Rule, Stream};
+use crate::fleet::{destination, running};
 use crate::judge::{Fault, Played};
 use crate::world::{Phase, Place, World};
 
@@ -70,12 +64,16 @@ impl World {
         for id in links.iter().map(|link| &link.id) {
             let link = &copy.link(id);
             let facts = Facts { catalog: &copy.fleet.catalog, link, snapshot };
-            let assessed = facts.of_link();
+            let assess = |link: &Link| Facts { catalog: facts.catalog, link, snapshot }.of_link();
+            let assessed = assess(link);
             if assessed.level() == ProtectionLevel::Protected {
                 self.note(|| format!("  {} is PROTECTED", link.name));
                 let played = copy.clone().fail_over_as_claimed(facts);
                 played.map_err(|fault| Fault::FalseClaim(Box::new(fault), link.name.clone()))?;
-            } else if rest == Rest::Undisturbed && copy.is_sound(link) && !copy.excuses(link, &assessed) {
+            } else if rest == Rest::Undisturbed
+                && copy.is_sound(link)
+                && !copy.excuses(link, &assessed, &assess)
+            {
                 let risks =
                     alarms(&assessed).map(|finding| format!("{:?}: {}", finding.kind, finding.message()));
                 return Err(Fault::NotProtected(risks.collect(), link.name.clone()));
@@ -179,176 +177,8 @@ impl World {
         let rules = self.judge.rules.iter().filter(|(rule, made)| is_of_stream(**rule) && admits(&made.acl));
         rules.map(|(rule, _)| *rule).collect()
     }
-
-    /// Returns true if something untidy in the history explains each risk that lowers the link's level.
-    fn excuses(&self, link: &Link, assessed: &Assessment) -> bool {
-        let routes = self.fleet.catalog.routes();
-        let hops = link.mirrors.values().flat_map(|mirror| routes.to_origin(link, &mirror.source_topic));
-        let upstream = Vec::from_iter(hops.map(|hop| hop.link));
-        let is_excused = |finding: &Finding| match finding.kind {
-            UpstreamRisk => upstream.iter().any(|other| !self.untidiness(other).is_empty()),
-            kind => self.untidiness(link).contains(&kind),
-        };
-        alarms(assessed).next().is_some() && alarms(assessed).all(is_excused)
-    }
-
-    /// Returns the kinds of risk for which the operators have given the link a reason.
-    fn untidiness(&self, link: &Link) -> Vec<ProblemKind> {
-        let mut kinds = Vec::new();
-        // The reverse link of a wave leaves new topics to its original.
-        if !self.fleet.catalog.routes().opposite(link).chain([link]).any(Link::auto_creates_mirrors) {
-            kinds.push(LossNotChecked);
-        }
-        if self.has_untidy_acl(link) {
-            kinds.extend([AccessLost, MirrorWritable]);
-        }
-        if self.has_group_of_emigrant(link) || self.has_user_of_one_namesake(link) {
-            kinds.push(AccessLost);
-        }
-        // A site's patterns never return to it, so they do not cover its streams that come back under a prefix.
-        let to = destination(link);
-        let has_returned = |topic: &Arc<str>| {
-            self[to].topics.get(topic).is_some_and(|log| log.stream.0 == to && **topic != log.stream.name())
-        };
-        let has_pattern = [Rule::ReadFamily(to), Rule::WriteFamily(to), Rule::ReadAll(to)]
-            .iter()
-            .any(|rule| self.judge.rules.contains_key(rule));
-        if has_pattern && link.mirrors.keys().any(has_returned) {
-            kinds.push(AccessLost);
-        }
-        if link.mirrors.keys().any(|topic| self.has_second_name(&Place(to, topic.clone()))) {
-            kinds.push(MirrorReturns);
-        }
-        // A stopped link deletes nothing, so the source keeps its copy of a revoked grant until the operator has gone on.
-        let is_left = |rule: &Rule| self[source(link)].acls.contains(&rule.acl());
-        if self.phase != Phase::Normal && self.judge.revoked.iter().any(is_left) {
-            kinds.push(AccessLost);
-        }
-        if running(link)
-            .iter()
-            .any(|mirror| self.strands_group(link, mirror) || self.has_group_below_earlier_skip(link, mirror))
-        {
-            kinds.push(ProblemKind::GroupWithoutOffset);
-        }
-        if self.visitors_without_new_record(link).next().is_some()
-            || self.has_newcomer_ahead(link)
-            || self.has_group_that_never_arrived(link)
-        {
-            kinds.push(GroupOffsetObsolete);
-        }
-        // The former source can have offsets that the failover has missed.
-        if self.judge.has_hurried {
-            kinds.extend([GroupOffsetObsolete, ShareGroupsNotSynced]);
-        }
-        // Two sites use one id for different share groups.
-        // The config of a group that has ended with a lost cluster can outlast it.
-        let inboxes = || self.sites.iter().map(|site| Group(*site, Reader::Inbox));
-        let lacks_config =
-            |group: Group| self.judge.has_met(group) && !self.judge.configured.contains(&group);
-        if inboxes().filter(|group| self.judge.has_met(*group)).count() > 1
-            || (inboxes().any(lacks_config) && inboxes().any(|group| self.has_config(group.0, group)))
-        {
-            kinds.push(ShareGroupsNotSynced);
-        }
-        kinds
-    }
-
-    /// Returns true if the cluster also has the topic's stream under another name.
-    fn has_second_name(&self, place: &Place) -> bool {
-        let stream = self.log(place).stream;
-        self[place.0].topics.iter().any(|(name, log)| log.stream == stream && *name != place.1)
-    }
-
-    /// Returns the visitors that the source lacks and that have read only what a former source had at its reversal. The clusters
-    /// then look exactly as if a group had left with the clients and ended, so the link asks the operator to decide.
-    pub fn visitors_without_new_record(&self, link: &Link) -> impl Iterator<Item = Group> {
-        let seats = self.seats.iter().filter(move |((group, _), Place(site, topic))| {
-            let former = link.mirrors.get(topic).and_then(|mirror| mirror.former_source.as_ref());
-            let is_old = |index: usize, end: &i64| {
-                let position = self[*site].position(&group.id(), &partition(topic, index));
-                position.is_some_and(|position| position.offset <= *end)
-            };
-            matches!(group.1, Reader::Visitor(_))
-                && *site == destination(link)
-                && !self[source(link)].groups.contains_key(&group.id())
-                && former.is_some_and(|former| {
-                    former.topic.ends.iter().enumerate().all(|(index, end)| is_old(index, end))
-                })
-        });
-        seats.map(|((group, _), _)| *group)
-    }
-
-    /// Returns true if a visitor has read on beyond the source's copy of its offsets, and no link could know it for the
-    /// destination's own. The clusters then look exactly as if a test had run under the id of a group that has gone home.
-    /// The same holds for a carried group that has not run since a failover has missed its last commits.
-    fn has_newcomer_ahead(&self, link: &Link) -> bool {
-        self.judge.newcomers.union(&self.judge.left_uncarried).any(|group| {
-            let positions = self[destination(link)].groups.get(&group.id());
-            positions.into_iter().flatten().any(|(at, found)| {
-                let copy = original(link, at).and_then(|at| self[source(link)].position(&group.id(), &at));
-                copy.is_some_and(|copy| copy.offset < found.offset)
-            })
-        })
-    }
-
-    /// Returns true if a failover has missed all of a group's offsets in a topic, and it has not run since. The clusters then look
-    /// exactly as if it had moved and was deleted.
-    fn has_group_that_never_arrived(&self, link: &Link) -> bool {
-        self.judge.left_unsynced.iter().any(|group| {
-            let mut at_destination = self[destination(link)].groups.get(&group.id()).into_iter().flatten();
-            at_destination.any(|(at, _)| {
-                original(link, at).is_some_and(|at| self[source(link)].position(&group.id(), &at).is_none())
-            })
-        })
-    }
-
-    /// Returns true if an application has got a group at the source for a stream that has migrated there for good. That grant
-    /// stays, and the link cannot know whether the application needs it for the mirrors too.
-    fn has_group_of_emigrant(&self, link: &Link) -> bool {
-        self.judge.rules.iter().any(|(rule, made)| {
-            let Rule::Join(stream) = rule else { return false };
-            let home = self.homes.get(stream).filter(|home| home.0 == source(link));
-            made.is_from_abroad
-                && home.is_some_and(|home| link.copy_of(&home.1).is_none())
-                && !self[destination(link)].acls.contains(&made.acl)
-        })
-    }
-
-    /// Returns true if the sites of an active/active layout have different ACLs on the topic name that both use.
-    fn has_user_of_one_namesake(&self, link: &Link) -> bool {
-        let routes = self.fleet.catalog.routes();
-        let on_topic = |site: Site, topic: &str| {
-            let acls = self[site]
-                .acls
-                .iter()
-                .filter(|acl| acl.resource_type == ResourceType::Topic && acl.covers(topic));
-            BTreeSet::from_iter(acls.cloned())
-        };
-        routes.is_active_active(link)
-            && link.mirrors.values().any(|mirror| {
-                routes.has_namesake(link, mirror)
-                    && on_topic(source(link), &mirror.source_topic)
-                        != on_topic(destination(link), &mirror.source_topic)
-            })
-    }
-
-    /// Returns true if the destination denies a mirror to an application, or lets a client write to one that never was a source.
-    fn has_untidy_acl(&self, link: &Link) -> bool {
-        let mut on_topics =
-            self[destination(link)].acls.iter().filter(|acl| acl.resource_type == ResourceType::Topic);
-        on_topics.any(|acl| {
-            let mut mirrors = link.mirrors.values().filter(|mirror| acl.covers(&mirror.name));
-            match (acl.permission, acl.operation) {
-                (Permission::Deny, Operation::Read) => {
-                    acl.principal.ends_with("-app") && mirrors.next().is_some()
-                }
-                (Permission::Allow, Operation::Write) => mirrors.any(|mirror| mirror.former_source.is_none()),
-                _ => false,
-            }
-        })
-    }
 }
 
-fn alarms(assessed: &Assessment) -> impl Iterator<Item = &Finding> {
+pub fn alarms(assessed: &Assessment) -> impl Iterator<Item = &Finding> {
     assessed.findings.iter().filter(|finding| finding.severity() > RiskSeverity::Notice)
 }

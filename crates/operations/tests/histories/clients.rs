@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use access_rules::fixture::acl;
-use kafka::api::acls::Acl;
+use kafka::api::acls::{Acl, Permission};
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::cluster::{PARTITIONS, partition};
-use crate::events::{Group, Reader, Rule, Site, Stream, Topic};
-use crate::judge::{Made, Played};
+use crate::events::{Edge, Group, Kind, Reader, Rule, Site, Stream, Topic};
+use crate::fleet::running;
+use crate::judge::{Fault, Made, Played};
 use crate::world::{Phase, Place, World};
 
 pub const OFFSET_RESET: &str = "share.auto.offset.reset";
@@ -197,21 +198,67 @@ impl World {
     fn place(&mut self, rule: Rule, site: Site) {
         let acl = rule.acl();
         self.create_acl(site, &acl);
-        let made = Made { acl, sites: BTreeSet::new(), is_from_abroad: site != rule.owner() };
+        let absent = self.abroad(rule).into_iter().map(|(stream, _)| stream).collect();
+        let made = Made { acl, sites: BTreeSet::new(), is_from_abroad: site != rule.owner(), absent };
         self.judge.rules.entry(rule).or_insert(made).sites.insert(site);
     }
 
-    /// Lockstep deletes only the copies that it knows to be its own, so the operator deletes the others.
+    /// Returns the streams that a pattern is meant for, and whose clients are in another cluster.
+    fn abroad(&self, rule: Rule) -> Vec<(Stream, Place)> {
+        let mut homes = Vec::from_iter(self.homes.clone());
+        homes.retain(|(stream, home)| {
+            rule.stream().is_none() && rule.is_meant_for(*stream) && home.0 != stream.0
+        });
+        homes
+    }
+
+    /// The operator revokes a rule where its clients are. Lockstep must then close every mirror, but it deletes no DENY and
+    /// no grant on a group that it has not created.
     pub fn revoke(&mut self, rule: Rule) -> Played {
         if self.has_doubt {
             self.settle()?;
         }
+        self.revoke_abroad(rule)?;
         let Made { acl, mut sites, .. } = self.judge.rules.remove(&rule).expect("a possible event");
-        sites.extend(rule.stream().map(|stream| self.homes[&stream].0));
-        for site in sites {
+        let stream = if let Rule::Distrust(_, stream) = rule { Some(stream) } else { rule.stream() };
+        let home = stream.and_then(|stream| self.homes.get(&stream)).map(|home| home.0);
+        // A tool may have created the grant in the standby too.
+        if matches!(rule, Rule::Read(_)) && self.edges == [Edge(rule.owner(), Site::West, Kind::Plain)] {
+            let mirrors = self.running_links().into_iter().flat_map(|link| running(&link));
+            if mirrors
+                .into_iter()
+                .any(|mirror| mirror.name == acl.resource_name && mirror.former_source.is_none())
+            {
+                sites.remove(&Site::West);
+            }
+        }
+        for site in sites.into_iter().chain(home) {
             self.delete_acl(site, &acl);
         }
         self.judge.revoked.insert(rule);
+        Ok(())
+    }
+
+    /// A pattern's revocation in its own cluster must lock out no clients that have left, so their cluster comes second.
+    fn revoke_abroad(&mut self, rule: Rule) -> Played {
+        let (pattern, abroad) = (rule.acl(), self.abroad(rule));
+        if abroad.is_empty() {
+            return Ok(());
+        }
+        self.run_acl_syncs()?;
+        let admitted = Vec::from_iter(abroad.iter().filter(|(_, home)| self.admits(home, &pattern)).cloned());
+        self.delete_acl(rule.owner(), &pattern);
+        self.run_acl_syncs()?;
+        self.judge_readers()?;
+        if let Some((_, home)) = admitted.into_iter().find(|(_, home)| !self.admits(home, &pattern)) {
+            return Err(Fault::LostAccess(rule, home));
+        }
+        for (_, home) in abroad {
+            let grants = self.on_topic(&home).filter(|acl| acl.principal == pattern.principal);
+            for grant in Vec::from_iter(grants.filter(|acl| acl.permission == Permission::Allow).cloned()) {
+                self.delete_acl(home.0, &grant);
+            }
+        }
         Ok(())
     }
 
@@ -220,6 +267,9 @@ impl World {
         let shared = Group(stream.0, Reader::Shared);
         let from = self.homes.insert(stream, to.clone()).expect("a stream with clients");
         self.judge.former_homes.remove(&to);
+        for made in self.judge.rules.values_mut().filter(|_| to.0 == stream.0) {
+            made.absent.remove(&stream);
+        }
         if shared.streams().contains(&stream) {
             self.seats.entry((shared, stream)).or_insert(from);
             let is_there = |stream: &Stream| self.homes.get(stream).is_none_or(|home| home.0 == to.0);

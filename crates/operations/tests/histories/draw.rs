@@ -173,8 +173,13 @@ fn any_event(dice: &mut Dice, world: &World, focus: Site) -> Event {
     let requests =
         dice.one_of(&[Requests::Answered, Requests::Answered, Requests::Lost, Requests::Unanswered]);
     let writers = writers(dice, world);
-    let rules =
-        [Rule::Read(stream), Rule::Write(stream), Rule::Join(stream), Rule::Hide(stream), Rule::Admin(site)];
+    let wide = dice.one_of(&[
+        Rule::Admin(site),
+        Rule::ReadFamily(site),
+        Rule::WriteFamily(site),
+        Rule::ReadAll(site),
+    ]);
+    let rules = [Rule::Read(stream), Rule::Write(stream), Rule::Join(stream), Rule::Hide(stream), wide];
     let made = Vec::from_iter(world.judge.rules.keys().copied().chain([Rule::Read(stream)]));
     let weighted = [
         (12, Event::Produce(stream, dice.below(2))),

@@ -193,6 +193,7 @@ impl World {
     pub fn set_up(&mut self, key: &MirrorKey) -> Played {
         self.assign(key)?;
         let link = self.link(&key.link);
+        self.withdraw_patterns(&link, &[key.topic.clone()].into())?;
         self.close_mirrors(&link, &[key.topic.clone()].into())?;
         let destination_topic_id = self[destination(&link)].topics[&key.topic].id();
         let producer = ProducerIdentity { producer_id: self.next_number().into(), producer_epoch: 0 };

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use access_rules::fixture::acl;
+use access_rules::mirrors::DestinationMirrors;
+use access_rules::record;
 use assessment::protection::Facts;
 use catalog::Link;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
@@ -22,7 +24,9 @@ pub enum Fault {
     /// This ACL allows what no operator has granted on the topic or on the group of its application.
     UngrantedAccess(String, Place),
     LostAccess(Rule, Place),
-    /// This ACL has come through a link, and opens a topic or a group of the cluster's own. No plan has named it.
+    /// This user can read the mirror, and not its source.
+    Leak(String, Place),
+    /// This ACL has come through a link, and opens a topic of the cluster's own, or a group that no plan has named.
     Intrusion(String, Place),
     /// This grant has come through a link, and lets a client write to a mirror.
     WritableMirror(String, Place),
@@ -59,6 +63,8 @@ pub struct Made {
     pub sites: BTreeSet<Site>,
     /// True if the rule was made while its stream's clients were in another cluster than their own.
     pub is_from_abroad: bool,
+    /// The streams that have not been in the cluster of this pattern since it was made.
+    pub absent: BTreeSet<Stream>,
 }
 
 #[derive(Clone, Default)]
@@ -79,6 +85,8 @@ pub struct Judge {
     pub trusts: BTreeSet<(Site, Site)>,
     /// Each stream that has had its home at the first site, with the site from which it came.
     pub arrivals: BTreeSet<(Stream, Site, Site)>,
+    /// Each stream with each site at which a mirror of it has stopped.
+    pub has_stopped_at: BTreeSet<(Stream, Site)>,
     pub configured: BTreeSet<Group>,
     pub started: BTreeSet<Group>,
     /// The share groups whose start every link must have, because they have run since the last hasty failover.
@@ -123,7 +131,7 @@ impl Judge {
         Ok(())
     }
 
-    /// The model leaves each write pattern expanded at a stop, so a rebuilt cluster gets only the literal grants back.
+    /// A rebuilt cluster gets only the literal copies of a pattern that has stayed expanded.
     pub fn on_create(&mut self, stream: Stream, site: Site) {
         if site != stream.0 || self.rebuilt.contains(&site) {
             self.born_abroad.insert(stream);
@@ -208,7 +216,7 @@ fn meets(one: &Acl, other: &Acl) -> bool {
 
 impl Rule {
     /// Returns true if the rule's author has meant it for the stream, wherever that is.
-    fn is_meant_for(self, stream: Stream) -> bool {
+    pub fn is_meant_for(self, stream: Stream) -> bool {
         match self {
             Self::Read(own) | Self::Write(own) | Self::Join(own) | Self::Hide(own) => own == stream,
             Self::ReadFamily(site) | Self::WriteFamily(site) => site == stream.0 && stream.1 != Topic::Audit,
@@ -222,17 +230,40 @@ impl World {
     /// Judges the settled links.
     pub fn judge_access(&mut self) -> Played {
         self.judge_homes()?;
-        // A stopped link deletes nothing, so a revoked ACL may still reach a mirror until the operator has gone on.
-        for link in self.running_links().iter().filter(|_| self.phase == Phase::Normal) {
-            for mirror in running(link) {
-                let place = Place(destination(link), mirror.name.clone());
+        self.judge_readers()?;
+        for link in self.running_links() {
+            for mirror in running(&link) {
+                let place = Place(destination(&link), mirror.name.clone());
                 if self.is_fed(&place) {
-                    self.judge_openings(&place, Some(source(link)))?;
+                    self.judge_openings(&place, Some(source(&link)))?;
                 }
             }
         }
         self.judge_residents()?;
         self.judge_power()
+    }
+
+    /// Who may read a mirror may read its source. No operator of a history accepts a reader.
+    pub fn judge_readers(&self) -> Played {
+        for link in self.running_links() {
+            for mirror in running(&link) {
+                let place = Place(destination(&link), mirror.name.clone());
+                let origin = Place(source(&link), mirror.source_topic.clone());
+                let mut grants = self.on_topic(&place).filter(|acl| acl.operation == Operation::Read);
+                if let Some(grant) = grants.find(|acl| self.admits(&place, acl) && !self.admits(&origin, acl))
+                {
+                    return Err(Fault::Leak(grant.principal.to_string(), place.clone()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if the topic allows the ACL's user its operation.
+    pub fn admits(&self, place: &Place, access: &Acl) -> bool {
+        let has =
+            |permission| self.on_topic(place).any(|acl| acl.permission == permission && meets(acl, access));
+        has(Permission::Allow) && !has(Permission::Deny)
     }
 
     /// The clients have exactly the access that was granted, and their share groups have their configs.
@@ -292,10 +323,10 @@ impl World {
                 }
                 Some(_) => {}
                 None => {
-                    // Each cluster on a copy's way may let its auditor read everything.
+                    // A topic that has stopped in a cluster is open to the auditors there.
                     let is_excused = |(rule, _): (&Rule, _)| match rule {
                         _ if self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)) => true,
-                        Rule::ReadAll(_) => !is_own || self.judge.was_told(place.0, acl),
+                        Rule::ReadAll(site) => self.judge.has_stopped_at.contains(&(stream, *site)),
                         _ => false,
                     };
                     if !rules.any(is_excused) {
@@ -322,15 +353,33 @@ impl World {
                         || self.judge.was_told(place.0, acl)
                         || self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)))
             };
-            // A stopped link deletes nothing, so it keeps a revoked grant until the operator has gone on.
-            let is_lagging = stream.1 == Topic::Audit
-                && (is_older || self.judge.was_told(place.0, acl))
-                && self.judge.revoked.iter().any(|rule| rule.acl() == *acl);
+            let is_lagging = self.is_kept_for_moved_clients(place.0, acl);
             if !is_lagging && !self.judge.rules.iter().any(is_meant) {
                 return Err(self.opening(acl, place, is_own));
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a link keeps this revoked grant on a group, because its user has a topic that has stopped at the link's
+    /// destination. No program can know which groups the moved clients need.
+    pub fn is_kept_for_moved_clients(&self, site: Site, acl: &Acl) -> bool {
+        let catalog = &self.fleet.catalog;
+        let keeps = |link: &Link| {
+            let (host, stopped) = (destination(link), DestinationMirrors::of(catalog, link).stopped);
+            let is_user = |topic: &Arc<str>| {
+                self.on_topic(&Place(host, topic.clone())).any(|grant| grant.principal == acl.principal)
+            };
+            record::state(catalog, &link.id, &record::binding(acl)).is_some()
+                && stopped.iter().any(is_user)
+                && self.leads_to(host, site, 3)
+        };
+        acl.resource_type == ResourceType::Group && catalog.links.values().any(|link| keeps(link))
+    }
+
+    fn leads_to(&self, from: Site, to: Site, hops_max: usize) -> bool {
+        let mut links = self.fleet.catalog.links.values().filter(|link| source(link) == from);
+        from == to || (hops_max > 0 && links.any(|link| self.leads_to(destination(link), to, hops_max - 1)))
     }
 
     fn opening(&self, acl: &Acl, place: &Place, is_own: bool) -> Fault {
@@ -342,28 +391,32 @@ impl World {
 
     /// The stream's clients can do at its home what they were granted.
     fn judge_grants(&self, stream: Stream, home: &Place) -> Played {
-        let acls = Vec::from_iter(self.on_topic(home));
-        for (&rule, Made { acl, .. }) in self.judge.rules.iter().filter(|(rule, _)| rule.is_meant_for(stream))
+        for (&rule, Made { acl, absent, .. }) in
+            self.judge.rules.iter().filter(|(rule, _)| rule.is_meant_for(stream))
         {
-            let has =
-                |permission| acls.iter().any(|found| found.permission == permission && meets(found, acl));
-            let is_distrusted =
-                |other: &Rule| matches!(other, Rule::Distrust(_, denied) if *denied == stream);
+            let distrusts = |site: &Site| {
+                self.judge.rules.contains_key(&Rule::Distrust(*site, stream))
+                    && self[*site].topics.values().any(|log| log.stream == stream)
+            };
             let is_kept = match rule {
                 Rule::Join(_) => self[home.0].acls.contains(acl),
                 Rule::Hide(_) => true,
-                _ if self.is_hidden(stream, acl) => true,
-                // A stop expands the pattern only for the topics that it knows.
-                Rule::WriteFamily(_) if self.judge.born_abroad.contains(&stream) => true,
+                _ if self.is_hidden(stream, acl) || absent.contains(&stream) => true,
+                // The link has said that the pattern would open other topics, and that new ones need a grant.
+                Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
+                    if self.judge.born_abroad.contains(&stream) && self.judge.was_told(home.0, acl) =>
+                {
+                    true
+                }
                 // A site's patterns never return to it, so the link reports the users of a copy that returns under a prefix.
                 Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
                     if home.0 == stream.0 && *home.1 != stream.name() && self.reports_refusal(home, acl) =>
                 {
                     true
                 }
-                // Another cluster's owner may refuse a guest.
-                Rule::Read(_) if home.0 != stream.0 && self.judge.rules.keys().any(is_distrusted) => true,
-                _ => has(Permission::Allow) && !has(Permission::Deny),
+                // The owner of a cluster on the stream's way may refuse a guest.
+                Rule::Read(_) if home.0 != stream.0 && self.sites.iter().any(distrusts) => true,
+                _ => self.admits(home, acl),
             };
             if !is_kept {
                 return Err(Fault::LostAccess(rule, home.clone()));

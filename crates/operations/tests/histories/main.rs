@@ -4,13 +4,14 @@
 //! - `events` is the vocabulary, `draw` generates histories, and `search` plays and shrinks them.
 //! - `script` says when an event is possible. `clients` plays the applications, and `moves` plays the operators.
 //! - `world`, `cluster` and `fleet` hold the state.
-//! - `mirrors`, `acl_sync`, `offset_sync`, `share_sync`, `plans` and `operation` are the node's shell around the
+//! - `mirrors`, `acl_sync`, `patterns`, `offset_sync`, `share_sync`, `plans` and `operation` are the node's shell around the
 //!   product's decisions.
 //! - `skipped_history` adds the steps of `link failback --skip-history`.
 //! - `writers` plays the producers that must be refused.
 //! - `known` has the shrunk histories of former faults.
 //! - `judge` knows only what operators have granted and what consumers have read.
-//! - `claim` fails over a copy of each PROTECTED link, and `mishaps` tries to make that claim false.
+//! - `claim` fails over a copy of each PROTECTED link, and `mishaps` tries to make that claim false. `excuses` says
+//!   why a link may not be PROTECTED.
 //!
 //! The planted bugs in `sim/README.md` prove that the generator and the judge can find each kind of fault.
 
@@ -20,6 +21,7 @@ mod clients;
 mod cluster;
 mod draw;
 mod events;
+mod excuses;
 mod fleet;
 mod judge;
 mod known;
@@ -29,6 +31,7 @@ mod mishaps;
 mod moves;
 mod offset_sync;
 mod operation;
+mod patterns;
 mod plans;
 mod script;
 mod search;

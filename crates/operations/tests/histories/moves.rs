@@ -25,7 +25,7 @@ impl World {
         places.map(|place| (self.log(&place).stream, place)).collect()
     }
 
-    /// The test writes no record. It makes only the commits and the grant that no link would carry onwards.
+    /// The test makes only the records, the commits and the grant that no link would carry onwards.
     pub fn drill(&mut self, id: &LinkId, group: Group) -> Played {
         let link = self.link(id);
         // A group that a wave has left behind works on these mirrors, and the stop does not wait for its commits.
@@ -54,6 +54,7 @@ impl World {
         };
         if !self.running_links().iter().any(|other| leaves(other)) {
             self.create_acl(site, &tester());
+            self.write_test_record(&link, group);
         } else if link.prefix().is_empty() || self.sites.len() > 2 {
             return Ok(());
         }
@@ -66,6 +67,18 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// The revert must then copy the topic again, so the test writes to no topic that other groups read at the destination.
+    fn write_test_record(&mut self, link: &Link, group: Group) {
+        let is_read = |place: &Place| self.seats.values().any(|seat| seat == place);
+        let mut copies = self.copies(link).into_iter();
+        let written = copies.find(|(stream, place)| *stream == Stream(group.0, Topic::B) && !is_read(place));
+        if let Some((_, Place(site, topic))) = written.filter(|_| group.1 == Reader::Job) {
+            let record = self.next_number();
+            self[site].topics.get_mut(&topic).expect("a mirror").records[0].push(record);
+            self.data.change();
+        }
     }
 
     fn before_failover(&mut self, id: &LinkId) -> Played {

@@ -97,11 +97,13 @@ impl World {
         if !topics.is_empty() {
             self.apply(Action::RecordStopOffsets { link: id.clone(), topics })?;
         }
-        mirrors.iter().try_for_each(|mirror| self.stop(&link, mirror, is_promotion))
+        mirrors.iter().try_for_each(|mirror| self.stop(&link, mirror, is_promotion))?;
+        self.create_patterns(&self.link(id))
     }
 
     fn stop(&mut self, link: &Link, mirror: &MirrorTopic, is_promotion: bool) -> Played {
-        self.has_stopped = true;
+        let stream = self[destination(link)].topics[&mirror.name].stream;
+        self.judge.has_stopped_at.insert((stream, destination(link)));
         self.write_acls_at_stop(link, mirror, is_promotion)?;
         let ends = self[destination(link)].topics[&mirror.name].ends();
         let original =

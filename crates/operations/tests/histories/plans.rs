@@ -103,7 +103,7 @@ impl World {
     }
 
     pub fn plan_revert(&self, link: &Link) -> ApiResult<Decision> {
-        let body = RevertLink::default();
+        let body = RevertLink { discard: true, ..RevertLink::default() };
         let revert = Revert::admit(&self.fleet.catalog, link, &body, false)?.ok_or_else(repetition)?;
         let facts = self.failback_facts(revert.scope(), &ReverseLink::Existing(link.id.clone()))?;
         Ok(revert.decide(Some(facts))?.0)

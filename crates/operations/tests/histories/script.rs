@@ -172,18 +172,14 @@ impl World {
         }
     }
 
-    /// A stopped topic gets no later change of a pattern, so operators change patterns only before the first stop.
+    /// Operators change a rule in a cluster that is up.
     fn may_change(&self, rule: Rule) -> bool {
         match rule {
-            Rule::Read(stream) | Rule::Write(stream) | Rule::Join(stream) | Rule::Hide(stream) => {
-                self.homes.get(&stream).is_some_and(|home| self.is_up(home.0))
-            }
-            Rule::Distrust(site, stream) => {
-                site != stream.0 && self.sites.contains(&site) && !self.has_stopped
-            }
-            Rule::ReadFamily(site) | Rule::WriteFamily(site) | Rule::ReadAll(site) | Rule::Admin(site) => {
-                self.sites.contains(&site) && !self.has_stopped
-            }
+            Rule::Distrust(site, stream) if site == stream.0 => false,
+            _ => match rule.stream() {
+                Some(stream) => self.homes.get(&stream).is_some_and(|home| self.is_up(home.0)),
+                None => self.sites.contains(&rule.owner()) && self.is_up(rule.owner()),
+            },
         }
     }
 

@@ -70,7 +70,6 @@ pub struct World {
     pub homes: BTreeMap<Stream, Place>,
     /// The place at which a group reads a stream, if that is not the stream's home.
     pub seats: BTreeMap<(Group, Stream), Place>,
-    pub has_stopped: bool,
     /// True from a failed request until the links have settled.
     pub has_doubt: bool,
     pub access: Inputs,
@@ -114,7 +113,6 @@ impl World {
             chooses_blocks: false,
             homes: BTreeMap::new(),
             seats: BTreeMap::new(),
-            has_stopped: false,
             has_doubt: false,
             access: Inputs::default(),
             data: Inputs::default(),
@@ -177,9 +175,11 @@ impl World {
             Action::SavePositions { .. }
             | Action::OffsetsRestored { .. }
             | Action::RecordOwnReaders { .. } => (false, true),
-            Action::RecordAcls { .. } | Action::RecordOwnResources { .. } | Action::RecordDenies { .. } => {
-                (true, false)
-            }
+            Action::RecordAcls { .. }
+            | Action::RecordOwnResources { .. }
+            | Action::RecordDenies { .. }
+            | Action::RecordDenials { .. }
+            | Action::RecordRevocations { .. } => (true, false),
             _ => (true, true),
         };
         let outcome = self.fleet.catalog.apply(Command { at_ms: self.now_ms, action });
@@ -254,8 +254,12 @@ impl World {
     }
 
     /// Auto-create runs too, because the ACLs depend on the mirrors.
+    pub fn run_acl_syncs(&mut self) -> Played {
+        self.until_unchanged(|world, link| world.sync_access(link, Requests::Answered))
+    }
+
     pub fn settle_acls(&mut self) -> Played {
-        self.until_unchanged(|world, link| world.sync_access(link, Requests::Answered))?;
+        self.run_acl_syncs()?;
         if self.phase == Phase::Normal {
             self.judge.revoked.clear();
         }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access_rules::denied_writes::{has_risk, is_blanket_deny};
-use access_rules::grants::{Topics, applying_to, grants_write, narrowed};
+use access_rules::grants::{Topics, applying_to, grants_change, narrowed};
 use access_rules::patterns::risk;
 use access_rules::settings::AclSettings;
 use access_rules::stop::topic::{
@@ -173,7 +173,7 @@ async fn write_topics(
         let in_effect = topic.in_effect(&destination.known);
         // An earlier attempt may have created these grants, and only one broker has listed them.
         for (acl, state) in &topic.recorded {
-            if *state != AclState::Withheld && grants_write(acl) && in_effect.contains(acl) {
+            if *state != AclState::Withheld && grants_change(acl) && in_effect.contains(acl) {
                 grants.insert(acl.clone());
             }
         }

@@ -1,9 +1,11 @@
 //! Closes the mirrors of a link with `mirror.read.only` to other writers, and opens them again (ADR 23).
 //!
 //! A mirror is first closed during its set-up, or before its write block ends. `task` follows later grants, and
-//! deletes the ACLs that are no longer needed. `hiding` uses the same steps to keep readers away from fillers.
+//! deletes the ACLs that are no longer needed. `hiding` uses the same steps to keep readers away from fillers,
+//! and `readers` to keep out those whom the source refuses.
 
 pub(crate) mod hiding;
+pub mod readers;
 pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +15,7 @@ use std::time::Duration;
 
 use access_rules::grants::Topics;
 use access_rules::other_links::own_denies;
-use access_rules::read_only::{DenyPlan, Facts, declared_principals, deny, needs, placed};
+use access_rules::read_only::{DenyPlan, Facts, declared_principals, deny, is_placed, needs, placed};
 use access_rules::record::written;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{Denial, DeniedWriter, DenyState};
@@ -116,26 +118,36 @@ async fn place(
         facts.acls.extend(written(&applied.catalog, &link.id).into_iter().filter(|acl| needs(denial, acl)));
     }
     let recorded = |writer: &DeniedWriter| applied.catalog.deny(&link.destination_cluster_id, writer);
-    let is_placed = |writer: &DeniedWriter| {
-        recorded(writer).is_some_and(|deny| deny.link == link.id && deny.state == DenyState::Placed)
-    };
     let plan = facts.plan_denial(denial, &topics, |writer| recorded(writer).is_some());
     let mut missing = Vec::from_iter(plan.denied.iter().cloned());
-    missing.retain(|writer| !is_placed(writer) || !facts.acls.contains(&deny(writer)));
-    for writers in missing.chunks(ACLS_PER_REQUEST) {
-        let mut new = writers.to_vec();
-        new.retain(|writer| !is_placed(writer));
-        record(attempt, &new, Some(DenyState::Placed)).await?;
-        let denies = Vec::from_iter(writers.iter().map(deny));
-        let gate = while_link(attempt, writers, |link, denied| link.may_deny(denied.denial, &denied.topic));
-        check_all(&Attempt { gate: &gate, ..attempt }.send_creations(&connection, &denies).await?)?;
-    }
+    missing
+        .retain(|writer| !is_placed(&applied.catalog, link, writer) || !facts.acls.contains(&deny(writer)));
+    create(attempt, &connection, &missing).await?;
     let mut harmful = placed(&applied.catalog, link, |topic| topics.contains(topic));
     harmful.retain(|writer| {
         writer.denial == denial && facts.acls.contains(&deny(writer)) && !plan.denied.contains(writer)
     });
     lift(attempt, &harmful).await?;
     Ok((plan, missing.last().map(deny)))
+}
+
+/// Records and creates the ACLs.
+async fn create(
+    attempt: Attempt<'_>,
+    connection: &Connection,
+    missing: &[DeniedWriter],
+) -> Result<(), Failure> {
+    let applied = attempt.catalog.applied();
+    let link = applied.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
+    for writers in missing.chunks(ACLS_PER_REQUEST) {
+        let mut new = writers.to_vec();
+        new.retain(|writer| !is_placed(&applied.catalog, link, writer));
+        record(attempt, &new, Some(DenyState::Placed)).await?;
+        let denies = Vec::from_iter(writers.iter().map(deny));
+        let gate = while_link(attempt, writers, |link, denied| link.may_deny(denied.denial, &denied.topic));
+        check_all(&Attempt { gate: &gate, ..attempt }.send_creations(connection, &denies).await?)?;
+    }
+    Ok(())
 }
 
 /// Closes topics that are about to lose their write block. A refusal does not keep the block, which would leave the

@@ -348,6 +348,8 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordSourceEpochs { link: LinkId("l".into()), epochs: vec![("t".into(), [3].into())] },
         Action::EndSourceWatch { link: LinkId("l".into()), verdicts: vec![("t".into(), true)] },
         Action::RecordLatestTopics { link: LinkId("l".into()), topics: catalog::latest::LatestTopics::of([("t", catalog::TopicId([1; 16]))].into_iter()) },
+        Action::RecordRevocations { link: LinkId("l".into()), acls: vec![catalog::write_blocks::blocking_acl(&"t".into())], expects_own_grant: true },
+        Action::KeepUsers { link: LinkId("l".into()), users: ["User:a".into()].into() },
     ]
 }
 

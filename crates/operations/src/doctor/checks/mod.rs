@@ -11,6 +11,7 @@ mod network;
 mod paths;
 mod problems;
 mod relays;
+mod revocations;
 mod schemas;
 mod syncs;
 
@@ -69,6 +70,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         problems::tasks(scope, facts),
         syncs::groups(scope, facts),
         syncs::acls(scope, facts),
+        revocations::findings(scope, source),
         clients::findings(facts),
     ];
     findings.push(problems::remaining(scope, source, &assessed, &findings));

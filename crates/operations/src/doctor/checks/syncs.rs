@@ -173,6 +173,7 @@ pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(pending);
     findings.extend(needed_grants(&facts.destination, access));
     findings.extend(access.unchecked.iter().map(|what| Check::Acls.not_checked(what)));
+    findings.extend(access.notes.iter().map(|note| Check::Acls.passed(note)));
     if !is_reported_by_task(facts, access) {
         findings.extend(access.exposures.iter().map(|text| Diagnosis::ReaderAdmitted.finding(text)));
     }

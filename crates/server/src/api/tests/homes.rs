@@ -12,8 +12,8 @@ use super::TestNode;
 use super::clusters::{Network, TestCluster};
 
 /// Every task has two rounds within this time, and a revocation passes three links.
-const SETTLED: Duration = Duration::from_secs(75);
-const OUT: &str = "clusters/west/links/east-west";
+pub(super) const SETTLED: Duration = Duration::from_secs(75);
+pub(super) const OUT: &str = "clusters/west/links/east-west";
 const BACK: &str = "clusters/east/links/east-west-back";
 
 const EAST_WRITES_AUDIT: &str = "ALLOW User:east-app ALL TOPIC LITERAL audit *";
@@ -36,15 +36,15 @@ fn stored(text: &str) -> broker::Acl {
 }
 
 impl TestCluster {
-    fn grant(&self, texts: &[&str]) {
+    pub(super) fn grant(&self, texts: &[&str]) {
         self.with(|state| state.acls.as_mut().unwrap().extend(texts.iter().map(|text| stored(text))));
     }
 
-    fn revoke(&self, text: &str) {
+    pub(super) fn revoke(&self, text: &str) {
         assert!(self.with(|state| state.acls.as_mut().unwrap().remove(&stored(text))));
     }
 
-    fn has_acl(&self, text: &str) -> bool {
+    pub(super) fn has_acl(&self, text: &str) -> bool {
         self.with(|state| state.acls.as_ref().unwrap().contains(&stored(text)))
     }
 
@@ -57,7 +57,7 @@ impl TestCluster {
 }
 
 impl TestNode {
-    async fn lived_in(clusters: &[&str]) -> Self {
+    pub(super) async fn lived_in(clusters: &[&str]) -> Self {
         let node = Self::start().await;
         for name in clusters {
             assert_eq!(node.create_cluster(name).await.status, 201);
@@ -79,7 +79,7 @@ impl TestNode {
     }
 
     /// Creates a link that syncs all ACLs, and mirrors these topics.
-    async fn link_up(
+    pub(super) async fn link_up(
         &self,
         name: &str,
         (source, destination): (&str, &str),
@@ -100,17 +100,17 @@ impl TestNode {
         assert_eq!(created.status, 201, "{created:?}");
     }
 
-    async fn link_east_west(&self, topics: &[&str]) {
+    pub(super) async fn link_east_west(&self, topics: &[&str]) {
         self.link_up("east-west", ("east", "west"), topics, &[]).await;
         sleep(SETTLED).await;
     }
 
-    async fn task_list(&self) -> String {
+    pub(super) async fn task_list(&self) -> String {
         self.get(&format!("/kafka/v3/{OUT}?include_tasks=true")).await.body["tasks"].to_string()
     }
 
     /// Runs an operation to its end, and returns its plan.
-    async fn plan_and_run(&self, link: &str, verb: &str, body: Value) -> String {
+    pub(super) async fn plan_and_run(&self, link: &str, verb: &str, body: Value) -> String {
         let path = format!("/lockstep/v1/{link}/operation");
         let plan = self.post(&format!("{path}:{verb}?validate_only=true"), body.clone()).await.body;
         let started = self.post(&format!("{path}:{verb}"), body).await;
@@ -168,7 +168,7 @@ async fn a_filter_that_names_a_topic_of_the_destination_copies_its_grants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_plan_names_the_grants_that_open_a_topic_or_a_group_of_the_destination() {
+async fn the_plan_names_the_grants_that_cover_a_topic_or_a_group_of_the_destination() {
     let node = TestNode::with_namesakes().await;
     node.east().grant(&["ALLOW User:reader READ TOPIC LITERAL * *", JOINS]);
     node.west().commit("app", "audit", 0, 1);
@@ -180,7 +180,7 @@ async fn the_plan_names_the_grants_that_open_a_topic_or_a_group_of_the_destinati
         "{plan:#}"
     );
     assert!(
-        plan.to_string().contains("also opens topics that are the destination's own: 'audit'"),
+        plan.to_string().contains("is copied only for each mirror, because it would open topic 'audit'"),
         "{plan:#}"
     );
 }

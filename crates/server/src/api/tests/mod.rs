@@ -3,6 +3,7 @@
 //!
 //! Only [`TestNode::mirroring`] starts a data plane. Other tests take its steps themselves, such as a mirror's set-up.
 
+mod access_rule;
 mod aspects;
 mod auth;
 mod authorities;

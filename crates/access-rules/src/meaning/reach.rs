@@ -1,0 +1,134 @@
+//! Keeps the source's patterns off the topics for which they were not meant. The mirrors get literal copies instead.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api_model::limits::EXAMPLES_MAX;
+use api_model::text::capped;
+use catalog::acls::AclState;
+use kafka::api::acls::{Acl, Permission, ResourceType};
+use kafka::authorizer::Resource;
+use settings::filters::Filters;
+use settings::link_keys::AUTO_CREATE_FILTERS;
+
+use super::hidden_topics::Sight;
+use super::{AccessInput, needs};
+use crate::findings::{AccessFindings, Hold, Holds};
+use crate::grants::{
+    applying_to, covers_any, grants_change, is_part_of, is_topic_pattern, literal_copy, matching,
+};
+use crate::own_topics::{self, EarlierCopy};
+use crate::strangers::{is_foreign_deny, other_route};
+
+/// A link records a limited number of ACLs, and the copies for single mirrors must leave room for the others.
+pub const COPIES_MAX: usize = catalog::acls::ACLS_MAX / 2;
+
+#[derive(Default)]
+pub struct Reach {
+    pub held: Holds,
+    /// The earlier copies that stay, although they open such a topic.
+    pub kept: Holds,
+    pub copies: Vec<Acl>,
+}
+
+impl Reach {
+    pub fn of(input: AccessInput<'_>, wanted: &BTreeSet<Acl>) -> Self {
+        let (sync, mut reach) = (input.sync, Self::default());
+        let has_own_topics = own_topics::applies_to(input.catalog, input.link);
+        let sight = Sight::of(input);
+        for acl in wanted.iter().filter(|acl| is_topic_pattern(acl) && sync.is_selected(acl)) {
+            let covers_mirror = sync.mirrors.running_mirror(acl).is_some();
+            let covers_stopped = sync.mirrors.stopped_mirror(acl).is_some();
+            // A stop decides when such a grant arrives.
+            if grants_change(acl)
+                && (covers_stopped || sync.mirrors.exposed_mirror(acl, sync.settings).is_some())
+            {
+                continue;
+            }
+            let is_present = sync.at_destination.contains(acl);
+            let is_judged =
+                has_own_topics && acl.permission == Permission::Allow && !sync.settings.names(acl);
+            let hold = match is_judged.then(|| opened_topic(input, acl)).flatten() {
+                Some(topic) => Some(Hold::OpensTopic(topic)),
+                None if !is_judged || is_present => None,
+                None if !covers_mirror && !covers_stopped && !may_get_mirror(input, acl) => {
+                    Some(Hold::CoversNothing)
+                }
+                None => sight.is_blind_to(acl).then_some(Hold::MayOpenHiddenTopic),
+            };
+            let is_copy =
+                is_present && sync.recorded.get(acl).is_some_and(|state| *state != AclState::Withheld);
+            let must_stay =
+                input.link.keeps_access_of(&acl.principal) || sync.own_topics.usual == EarlierCopy::Reported;
+            match hold {
+                Some(hold) if is_copy && must_stay => drop(reach.kept.insert(acl.clone(), hold)),
+                Some(hold) => {
+                    reach.held.insert(acl.clone(), hold);
+                    reach.add_copies(input, acl);
+                }
+                None if covers_stopped && !is_present => reach.add_copies(input, acl),
+                None => {}
+            }
+        }
+        reach
+    }
+
+    fn add_copies(&mut self, input: AccessInput<'_>, acl: &Acl) {
+        let mirrors = input.sync.mirrors;
+        let running = matching(&mirrors.mirrored, acl).filter(|topic| !mirrors.stopped.contains(*topic));
+        let meant = running.filter(|topic| {
+            !is_foreign_mirror(input, acl, topic) && !is_foreign_deny(input.catalog, input.link, acl, topic)
+        });
+        let room = COPIES_MAX - self.copies.len();
+        self.copies.extend(meant.take(room).map(|topic| literal_copy(acl, topic)));
+    }
+
+    pub fn add_findings(&self, found: &mut AccessFindings) {
+        let expanded = self.held.iter().filter(|(_, hold)| **hold != Hold::CoversNothing).map(|(acl, hold)| {
+            format!(
+                "the source's {acl} is copied only for each mirror, because {hold}. Topics that clients create after a move \
+                 need their own grants"
+            )
+        });
+        found.notes.extend(capped(expanded, 3 * EXAMPLES_MAX, |more| {
+            format!("{more} more of the source's patterns are copied only for each mirror")
+        }));
+        found.exposures.extend(self.kept.iter().take(EXAMPLES_MAX).map(|(acl, hold)| {
+            format!(
+                "the copy of {acl} is kept, because its users may depend on it, although {hold}. Delete it at the \
+                 destination, and the sync copies it for each mirror. To keep it, name its resource in acl.filters"
+            )
+        }));
+    }
+}
+
+fn is_foreign_mirror(input: AccessInput<'_>, acl: &Acl, topic: &str) -> bool {
+    !input.link.mirrors.contains_key(topic) && other_route(input.catalog, input.link, acl, topic).is_some()
+}
+
+/// Returns an own topic of the destination, or a mirror from elsewhere, on which the grant would allow something new.
+fn opened_topic(input: AccessInput<'_>, grant: &Acl) -> Option<Arc<str>> {
+    let sync = input.sync;
+    let foreign =
+        matching(&sync.mirrors.mirrored, grant).filter(|topic| is_foreign_mirror(input, grant, topic));
+    let is_decided = |topic: &Arc<str>| {
+        let copy = literal_copy(grant, topic);
+        let limit = Acl { permission: Permission::Deny, ..copy.clone() };
+        applying_to(sync.at_destination, topic).iter().any(|acl| {
+            let is_local = sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld);
+            is_local && (is_part_of(&copy, acl) || is_part_of(&limit, acl))
+        })
+    };
+    matching(&sync.own_topics.all, grant).chain(foreign).find(|topic| !is_decided(topic)).cloned()
+}
+
+/// Returns true if auto-create selects a name under the pattern, or if the link keeps a deleted topic's copy there.
+fn may_get_mirror(input: AccessInput<'_>, acl: &Acl) -> bool {
+    let (link, pattern) = (input.link, Resource::of(acl));
+    let filters =
+        AUTO_CREATE_FILTERS.configured(&link.configs).and_then(|json| Filters::parse_topics(json).ok());
+    let mut selected =
+        filters.iter().flat_map(|filters| needs::included(filters, ResourceType::Topic, link.prefix()));
+    selected.any(|selected| selected.intersection(&pattern).is_some())
+        || covers_any(acl, &link.kept_copies.keys().cloned().collect())
+}
