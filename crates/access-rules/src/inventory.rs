@@ -106,6 +106,7 @@ impl Reading {
         let own = original.homes.own.as_ref().filter(|_| catalog.routes().has_moved_clients(original))?;
         let (settings, at_source) = (AclSettings::of(&back.configs)?, self.source_acls.as_ref()?);
         let writers = Vec::from_iter(catalog.routes().arriving_at(&back.destination_cluster_id));
+        let closing = BTreeSet::from_iter(own_denies(catalog, &back.destination_cluster_id));
         let corrected =
             own.acls.iter().filter(|(_, state)| **state == OwnAcl::OnlyHere).filter_map(|(key, _)| {
                 // A reading of very many ACLs has only the selected ones.
@@ -114,6 +115,7 @@ impl Reading {
                     return Some((key.clone(), None));
                 }
                 let is_in_both = self.acls.contains(&acl)
+                    && !closing.contains(&acl)
                     && writers.iter().all(|other| record::state(catalog, &other.id, key).is_none());
                 is_in_both.then(|| (key.clone(), Some(OwnAcl::InBoth)))
             });

@@ -113,9 +113,28 @@ impl<'a> ReaderInput<'a> {
         plan
     }
 
-    /// A former source keeps the readers that it always had, unless their grants went with the clients.
+    fn was_source(self, mirror: &MirrorTopic) -> bool {
+        self.catalog.routes().leads_home(self.link, mirror)
+    }
+
+    /// Returns true for a former source, unless a way back has made it the standby again. It keeps the readers that it always
+    /// had, except those whose grants went with the clients.
+    fn is_home_of(self, mirror: &MirrorTopic) -> bool {
+        let is_way_back = |link: &Link| link.homes.way_back.is_some();
+        self.was_source(mirror)
+            && (is_way_back(self.link) || !self.catalog.routes().opposite(self.link).any(is_way_back))
+    }
+
+    /// Returns true if a link copies this grant of the destination to the source.
+    fn travels(self, grant: &Acl) -> bool {
+        let mut outward = self.catalog.routes().opposite(self.link);
+        outward.any(|link| {
+            AclSettings::of(&link.configs).is_some_and(|settings| settings.filters.includes(grant))
+        })
+    }
+
     fn exported_grants(self, mirrors: &Mirrors<'_>) -> BTreeSet<Acl> {
-        let has_former_source = mirrors.values().any(|mirror| mirror.former_source.is_some());
+        let has_former_source = mirrors.values().any(|mirror| self.was_source(mirror));
         if !has_former_source || self.catalog.routes().opposite(self.link).next().is_none() {
             return BTreeSet::new();
         }
@@ -129,7 +148,7 @@ impl<'a> ReaderInput<'a> {
     fn add_readers(self, plan: &mut ReaderPlan, mirror: &MirrorTopic, exported: &BTreeSet<Acl>) {
         let copy = topic(&mirror.name);
         if !self.destination.has_acl(&copy) {
-            let is_open = self.destination.rules.is_open() == Some(true) && mirror.former_source.is_none();
+            let is_open = self.destination.rules.is_open() == Some(true) && !self.was_source(mirror);
             if is_open && self.is_new_reader(mirror, EVERY_PRINCIPAL, exported) {
                 let why = format!("{WITHOUT_ACL}, and the destination has no authorizer or sets {OPEN_KEY}");
                 self.leave_open(plan, mirror, why);
@@ -155,7 +174,7 @@ impl<'a> ReaderInput<'a> {
             // The sync deletes its own copy of a revoked grant.
             suspects.extend((!is_granted && !self.follows_source(grant)).then_some(principal));
             if suspects.is_empty()
-                || (mirror.former_source.is_some() && self.is_local(grant) && !exported.contains(grant))
+                || (self.is_home_of(mirror) && self.is_local(grant) && !self.travels(grant))
             {
                 continue;
             }
@@ -208,10 +227,12 @@ impl<'a> ReaderInput<'a> {
         topics.insert(mirror.name.clone());
     }
 
-    /// Returns true if both clusters had the grant. Any other reader may be the destination's name for a client that moves.
+    /// Returns true if both clusters had the grant, or if it is the source's. Any other reader may be the destination's name for
+    /// a client that moves.
     fn is_revoked(self, mirror: &MirrorTopic, grant: &Acl) -> bool {
         let listed = self.link.homes.own.as_ref().and_then(|own| own.acls.get(&binding(grant)));
-        listed == Some(&OwnAcl::InBoth) && mirror.former_source.is_none()
+        let is_copy = !self.listed.contains(grant) || self.follows_source(grant);
+        (listed == Some(&OwnAcl::InBoth) || is_copy) && !self.is_home_of(mirror)
     }
 
     fn is_obsolete(self, denied: &DeniedWriter, mirror: &MirrorTopic, exported: &BTreeSet<Acl>) -> bool {
@@ -228,7 +249,7 @@ impl<'a> ReaderInput<'a> {
                 && is_literal_for(acl, &mirror.name)
                 && grants_read(acl)
                 && self.is_local(acl)
-                && !(mirror.former_source.is_some() && exported.contains(acl))
+                && !(self.was_source(mirror) && exported.contains(acl))
         };
         !self.settings.accepts_reader(principal)
             && !self.own_principals.contains(principal)

@@ -26,7 +26,8 @@ pub fn adoptable(input: AccessInput<'_>) -> BTreeSet<Acl> {
     let is_plain_mirror = |topic: &str| {
         !sync.mirrors.stopped.contains(topic)
             && link.mirrors.get(topic).is_some_and(|mirror| {
-                mirror.former_source.is_none() && *mirror.name == link.mirror_name(&mirror.source_topic)
+                !catalog.routes().leads_home(link, mirror)
+                    && *mirror.name == link.mirror_name(&mirror.source_topic)
             })
     };
     let sight = Sight::of(input);

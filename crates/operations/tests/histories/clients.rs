@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use access_rules::fixture::acl;
-use kafka::api::acls::{Acl, Permission};
+use kafka::api::acls::{Acl, Operation, Permission};
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::cluster::{PARTITIONS, partition};
@@ -234,6 +234,10 @@ impl World {
         }
         for site in sites.into_iter().chain(home) {
             self.delete_acl(site, &acl);
+        }
+        // The manual tells operators to revoke the parts too that no round has deleted since a stop.
+        if let Some(home) = home.filter(|_| matches!(rule, Rule::Write(_))) {
+            self.delete_acl(home, &Acl { operation: Operation::Describe, ..acl });
         }
         self.judge.revoked.insert(rule);
         Ok(())

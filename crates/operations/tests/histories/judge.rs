@@ -85,8 +85,8 @@ pub struct Judge {
     pub trusts: BTreeSet<(Site, Site)>,
     /// Each stream that has had its home at the first site, with the site from which it came.
     pub arrivals: BTreeSet<(Stream, Site, Site)>,
-    /// Each stream with each site at which a mirror of it has stopped.
-    pub has_stopped_at: BTreeSet<(Stream, Site)>,
+    /// Each stream with each site at which it was created, or at which a mirror of it has stopped.
+    pub has_lived_at: BTreeSet<(Stream, Site)>,
     pub configured: BTreeSet<Group>,
     pub started: BTreeSet<Group>,
     /// The share groups whose start every link must have, because they have run since the last hasty failover.
@@ -133,6 +133,7 @@ impl Judge {
 
     /// A rebuilt cluster gets only the literal copies of a pattern that has stayed expanded.
     pub fn on_create(&mut self, stream: Stream, site: Site) {
+        self.has_lived_at.insert((stream, site));
         if site != stream.0 || self.rebuilt.contains(&site) {
             self.born_abroad.insert(stream);
         }
@@ -301,6 +302,10 @@ impl World {
             if acls.iter().any(|deny| deny.permission == Permission::Deny && meets(deny, acl)) {
                 continue;
             }
+            // A grant of WRITE includes DESCRIBE.
+            let is_part = acl.operation == Operation::Describe;
+            let acl =
+                &Acl { operation: if is_part { Operation::Write } else { acl.operation }, ..acl.clone() };
             let mut rules = self
                 .judge
                 .rules
@@ -308,7 +313,7 @@ impl World {
                 .filter(|(_, made)| made.acl.permission == Permission::Allow && meets(&made.acl, acl));
             let meant = rules.clone().find(|(rule, _)| rule.is_meant_for(stream));
             match meant.filter(|_| !self.is_hidden(stream, acl)) {
-                Some((_, made)) if follows.is_some() && acl.operation == Operation::Write => {
+                Some((_, made)) if follows.is_some() && acl.operation == Operation::Write && !is_part => {
                     // A former home keeps its write grants, unless it follows the site that they came from.
                     let has_moved_on = |site: &Site| {
                         Some(*site) != follows && self.judge.arrivals.contains(&(stream, place.0, *site))
@@ -323,10 +328,10 @@ impl World {
                 }
                 Some(_) => {}
                 None => {
-                    // A topic that has stopped in a cluster is open to the auditors there.
+                    // A topic that has been a cluster's own is open to the auditors there.
                     let is_excused = |(rule, _): (&Rule, _)| match rule {
                         _ if self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)) => true,
-                        Rule::ReadAll(site) => self.judge.has_stopped_at.contains(&(stream, *site)),
+                        Rule::ReadAll(site) => self.judge.has_lived_at.contains(&(stream, *site)),
                         _ => false,
                     };
                     if !rules.any(is_excused) {

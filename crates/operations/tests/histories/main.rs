@@ -25,6 +25,7 @@ mod excuses;
 mod fleet;
 mod judge;
 mod known;
+mod known_access;
 mod known_claims;
 mod mirrors;
 mod mishaps;

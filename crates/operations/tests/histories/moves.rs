@@ -238,7 +238,9 @@ impl World {
 
     pub fn resume(&mut self) -> Played {
         if let Phase::Drill(_) = self.phase {
-            self.judge_access()?;
+            let mut copy = self.clone();
+            copy.run_acl_syncs()?;
+            copy.judge_access()?;
         }
         let (Phase::Drill(id) | Phase::Outage(id, _)) = self.phase.clone() else { return Ok(()) };
         let link = self.link(&id);

@@ -103,7 +103,7 @@ impl World {
 
     fn stop(&mut self, link: &Link, mirror: &MirrorTopic, is_promotion: bool) -> Played {
         let stream = self[destination(link)].topics[&mirror.name].stream;
-        self.judge.has_stopped_at.insert((stream, destination(link)));
+        self.judge.has_lived_at.insert((stream, destination(link)));
         self.write_acls_at_stop(link, mirror, is_promotion)?;
         let ends = self[destination(link)].topics[&mirror.name].ends();
         let original =

@@ -211,7 +211,9 @@ pub(crate) async fn before_mirroring(
     }
     // Such a topic has had the records already, and its clients need the way back.
     waiting.retain(|topic, _| {
-        mirrors.get(&**topic).is_some_and(|mirror| mirror.former_source.is_none() && !mirror.is_reverting)
+        mirrors
+            .get(&**topic)
+            .is_some_and(|mirror| !applied.catalog.routes().leads_home(link, mirror) && !mirror.is_reverting)
     });
     Ok(waiting)
 }

@@ -1,0 +1,53 @@
+//! The shrunk histories of faults against the rule that who may read a mirror may read its source.
+
+use crate::events::Event::*;
+use crate::events::Kind::*;
+use crate::events::Rule::*;
+use crate::events::Site::*;
+use crate::events::Topic::*;
+use crate::events::Writers::*;
+use crate::events::{Edge, Stream, Via};
+use crate::known::assert_no_fault;
+
+const PAIR: &[Edge] = &[Edge(East, West, Plain)];
+const ORDERS: Stream = Stream(East, A);
+const OUT: Via = Via(East, West, 0);
+const HOME: Via = Via(West, East, 0);
+
+#[test]
+fn the_standbys_auditor_reads_no_mirror_after_a_round_trip() {
+    let events = [Switch(OUT, Unasked), Switch(HOME, Unasked), Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadAll(West))], &events);
+}
+
+#[test]
+fn a_copy_of_a_pattern_opens_nothing_that_its_own_cluster_denies() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadAll(West))], &[Leave(Via(West, South, 0))]);
+}
+
+#[test]
+fn a_pattern_from_after_a_wave_opens_no_former_source() {
+    let second = Stream(East, B);
+    let events = [Wave(OUT, second, Unasked), Grant(ReadAll(East)), Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(second), Create(Stream(West, A))], &events);
+}
+
+#[test]
+fn a_revoked_pattern_leaves_the_mirrors_of_the_second_wave() {
+    let before = [Create(ORDERS), Create(Stream(East, B)), Grant(ReadFamily(East))];
+    assert_no_fault(PAIR, &before, &[Wave(OUT, ORDERS, Unasked), Revoke(ReadFamily(East)), Settle]);
+}
+
+#[test]
+fn a_reader_whom_the_standby_refuses_gets_in_again_at_home() {
+    let before = [Create(ORDERS), Grant(Read(ORDERS)), Grant(Distrust(West, ORDERS))];
+    assert_no_fault(PAIR, &before, &[Recover(OUT), Resume, Leave(HOME)]);
+}
+
+#[test]
+fn a_reader_whom_the_standby_refuses_reads_no_restored_topic() {
+    let before = [Grant(Distrust(West, ORDERS)), Create(ORDERS)];
+    let events = [Produce(ORDERS, 1), Grant(Read(ORDERS)), Failover(OUT), Resume, Switch(HOME, Unasked)];
+    assert_no_fault(PAIR, &before, &events);
+}
