@@ -22,9 +22,8 @@ use crate::strangers::other_route;
 pub type ReadTopics = BTreeMap<Arc<str>, OwnTopic>;
 
 /// What happens to an ACL that the link has copied onto an own topic before it knew better.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierCopy {
-    #[default]
     Withdrawn,
     /// The topic may have been a mirror, so its users may depend on the copy.
     Reported,
@@ -58,8 +57,8 @@ pub struct OwnTopicInput<'a> {
 pub struct OwnTopics {
     /// The own topics that no pattern may open. They include the empty ones, which may get records at any time.
     pub all: Topics,
-    /// The fate of an earlier copy, unless its topic calls for another.
-    pub usual: EarlierCopy,
+    /// True if the catalog cannot know that none of them has been a mirror.
+    pub may_include_mirrors: bool,
     /// The source's literal ACLs that the link must not copy.
     pub kept_off: BTreeMap<Acl, KeptOff>,
 }
@@ -115,7 +114,9 @@ impl OwnTopicInput<'_> {
         let read = self.read.keys().filter(|_| !self.has_moved_clients());
         let all = link.homes.own.iter().flat_map(|own| own.topics.keys()).chain(read);
         let all = all.filter(|topic| !is_lockstep_topic(topic) && !catalog.routes().was_mirror(link, topic));
-        OwnTopics { all: all.cloned().collect(), usual, kept_off }
+        let may_include_mirrors =
+            link.homes.own.as_ref().is_some_and(|own| own.has_other_fleet || !link.homes.knows_all_mirrors);
+        OwnTopics { all: all.cloned().collect(), may_include_mirrors, kept_off }
     }
 
     /// Returns `None` unless the topic of this literal ACL is the destination's own.

@@ -17,7 +17,8 @@ use crate::findings::{AccessFindings, Hold, Holds};
 use crate::grants::{
     applying_to, covers_any, grants_change, is_part_of, is_topic_pattern, literal_copy, matching,
 };
-use crate::own_topics::{self, EarlierCopy};
+use crate::own_topics;
+use crate::settings::AclSettings;
 use crate::strangers::{is_foreign_deny, other_route};
 
 /// A link records a limited number of ACLs, and the copies for single mirrors must leave room for the others.
@@ -58,8 +59,7 @@ impl Reach {
             };
             let is_copy =
                 is_present && sync.recorded.get(acl).is_some_and(|state| *state != AclState::Withheld);
-            let must_stay =
-                input.link.keeps_access_of(&acl.principal) || sync.own_topics.usual == EarlierCopy::Reported;
+            let must_stay = input.link.keeps_access_of(&acl.principal) || sync.own_topics.may_include_mirrors;
             match hold {
                 Some(hold) if is_copy && must_stay => drop(reach.kept.insert(acl.clone(), hold)),
                 Some(hold) => {
@@ -76,8 +76,17 @@ impl Reach {
     fn add_copies(&mut self, input: AccessInput<'_>, acl: &Acl) {
         let mirrors = input.sync.mirrors;
         let running = matching(&mirrors.mirrored, acl).filter(|topic| !mirrors.stopped.contains(*topic));
+        // A link that syncs ACLs makes the copies for its own mirrors.
+        let has_other_sync = |topic: &str| {
+            let mut hops = input.catalog.routes().mirrors_at(&input.link.destination_cluster_id, topic);
+            hops.any(|hop| {
+                hop.is_copy() && hop.link.id != input.link.id && AclSettings::of(&hop.link.configs).is_some()
+            })
+        };
         let meant = running.filter(|topic| {
-            !is_foreign_mirror(input, acl, topic) && !is_foreign_deny(input.catalog, input.link, acl, topic)
+            (input.link.mirrors.contains_key(*topic) || !has_other_sync(topic))
+                && !is_foreign_mirror(input, acl, topic)
+                && !is_foreign_deny(input.catalog, input.link, acl, topic)
         });
         let room = COPIES_MAX - self.copies.len();
         self.copies.extend(meant.take(room).map(|topic| literal_copy(acl, topic)));
@@ -109,8 +118,14 @@ fn is_foreign_mirror(input: AccessInput<'_>, acl: &Acl, topic: &str) -> bool {
 /// Returns an own topic of the destination, or a mirror from elsewhere, on which the grant would allow something new.
 fn opened_topic(input: AccessInput<'_>, grant: &Acl) -> Option<Arc<str>> {
     let sync = input.sync;
-    let foreign =
-        matching(&sync.mirrors.mirrored, grant).filter(|topic| is_foreign_mirror(input, grant, topic));
+    // The clients of a former source may have used the grant here, and need it when they return.
+    let awaits_clients = |topic: &str| {
+        let routes = input.catalog.routes();
+        let mut hops = routes.mirrors_at(&input.link.destination_cluster_id, topic);
+        sync.at_destination.contains(grant) && hops.any(|hop| routes.leads_home(hop.link, hop.mirror))
+    };
+    let foreign = matching(&sync.mirrors.mirrored, grant)
+        .filter(|topic| is_foreign_mirror(input, grant, topic) && !awaits_clients(topic));
     let is_decided = |topic: &Arc<str>| {
         let copy = literal_copy(grant, topic);
         let limit = Acl { permission: Permission::Deny, ..copy.clone() };

@@ -8,7 +8,7 @@ use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::cluster::{PARTITIONS, partition};
 use crate::events::{Edge, Group, Kind, Reader, Rule, Site, Stream, Topic};
-use crate::fleet::running;
+use crate::fleet::{destination, running};
 use crate::judge::{Fault, Made, Played};
 use crate::world::{Phase, Place, World};
 
@@ -62,7 +62,7 @@ impl World {
         let home = Place(site, stream.name().into());
         self.create_topic(&home, stream);
         self.homes.insert(stream, home);
-        self.judge.on_create(stream, site);
+        self.promise_patterns(stream, site);
         // The plan of the failback lets the operator keep a topic that the standby's own applications create in an outage.
         if let Phase::Outage(_, down) = self.phase
             && let Some(residents) = self.judge.residents.get_mut(&(site, down))
@@ -73,6 +73,33 @@ impl World {
         for partition in PARTITIONS {
             self.produce(stream, partition);
         }
+    }
+
+    /// A new topic gets the patterns of its application, except those of which the operator knows that the cluster lacks them.
+    fn promise_patterns(&mut self, stream: Stream, site: Site) {
+        let first = Stream(stream.0, Topic::A);
+        let visited = self.sites.iter().filter(|site| self.judge.has_lived_at.contains(&(first, **site)));
+        let visited = Vec::from_iter(visited.filter(|_| stream.1 == Topic::New).chain([&site]).copied());
+        self.judge.has_lived_at.extend(visited.into_iter().map(|site| (stream, site)));
+        for (rule, made) in self.judge.rules.clone() {
+            if rule.stream().is_none() && self.is_known_to_lack(site, &made, stream) {
+                self.judge.rules.entry(rule).and_modify(|made| {
+                    made.absent.insert(stream);
+                });
+            }
+        }
+    }
+
+    /// The operator has made the pattern after the clients had left, a link has named it as expanded, or it is a write
+    /// pattern under which a mirror still runs.
+    fn is_known_to_lack(&self, site: Site, made: &Made, stream: Stream) -> bool {
+        let arriving = self.fleet.catalog.links.values().filter(|link| destination(link) == site);
+        let mut mirrors = arriving.flat_map(|link| running(link));
+        !self[site].acls.contains(&made.acl)
+            && (made.absent.contains(&Stream(stream.0, Topic::A))
+                || self.sites.iter().any(|site| self.judge.was_told(*site, &made.acl))
+                || (made.acl.operation == Operation::Write
+                    && mirrors.any(|mirror| made.acl.covers(&mirror.name))))
     }
 
     pub fn prepare(&mut self, stream: Stream, site: Site) {
@@ -203,11 +230,13 @@ impl World {
         self.judge.rules.entry(rule).or_insert(made).sites.insert(site);
     }
 
-    /// Returns the streams that a pattern is meant for, and whose clients are in another cluster.
+    /// Returns the streams that a pattern has covered in its own cluster, and whose clients are in another cluster.
     fn abroad(&self, rule: Rule) -> Vec<(Stream, Place)> {
         let mut homes = Vec::from_iter(self.homes.clone());
         homes.retain(|(stream, home)| {
-            rule.stream().is_none() && rule.is_meant_for(*stream) && home.0 != stream.0
+            let has_visited =
+                matches!(rule, Rule::ReadAll(site) if self.judge.has_lived_at.contains(&(*stream, site)));
+            rule.stream().is_none() && (rule.is_meant_for(*stream) || has_visited) && home.0 != rule.owner()
         });
         homes
     }
@@ -234,10 +263,10 @@ impl World {
         }
         for site in sites.into_iter().chain(home) {
             self.delete_acl(site, &acl);
-        }
-        // The manual tells operators to revoke the parts too that no round has deleted since a stop.
-        if let Some(home) = home.filter(|_| matches!(rule, Rule::Write(_))) {
-            self.delete_acl(home, &Acl { operation: Operation::Describe, ..acl });
+            // The manual tells operators to revoke the parts too that no round has deleted since a stop.
+            if acl.operation == Operation::Write {
+                self.delete_acl(site, &Acl { operation: Operation::Describe, ..acl.clone() });
+            }
         }
         self.judge.revoked.insert(rule);
         Ok(())
@@ -271,7 +300,9 @@ impl World {
         let shared = Group(stream.0, Reader::Shared);
         let from = self.homes.insert(stream, to.clone()).expect("a stream with clients");
         self.judge.former_homes.remove(&to);
-        for made in self.judge.rules.values_mut().filter(|_| to.0 == stream.0) {
+        let acls = self[to.0].acls.clone();
+        for made in self.judge.rules.values_mut().filter(|made| to.0 == stream.0 && acls.contains(&made.acl))
+        {
             made.absent.remove(&stream);
         }
         if shared.streams().contains(&stream) {

@@ -63,7 +63,7 @@ pub struct Made {
     pub sites: BTreeSet<Site>,
     /// True if the rule was made while its stream's clients were in another cluster than their own.
     pub is_from_abroad: bool,
-    /// The streams that have not been in the cluster of this pattern since it was made.
+    /// The streams to which this pattern was not promised, until they come to its cluster.
     pub absent: BTreeSet<Stream>,
 }
 
@@ -72,9 +72,6 @@ pub struct Judge {
     pub rules: BTreeMap<Rule, Made>,
     /// The revocations that a sync may not have seen yet.
     pub revoked: BTreeSet<Rule>,
-    /// The streams whose topics were not created in their owner's original cluster, which alone has its write patterns.
-    pub born_abroad: BTreeSet<Stream>,
-    rebuilt: BTreeSet<Site>,
     /// The streams that lived in the first site when the clients of the second came there.
     pub residents: BTreeMap<(Site, Site), BTreeSet<Stream>>,
     /// The warnings of plans about what a link does to each site.
@@ -87,6 +84,8 @@ pub struct Judge {
     pub arrivals: BTreeSet<(Stream, Site, Site)>,
     /// Each stream with each site at which it was created, or at which a mirror of it has stopped.
     pub has_lived_at: BTreeSet<(Stream, Site)>,
+    /// The revoked grants on groups that links kept for moved clients when they last settled.
+    pub kept_grants: BTreeSet<Acl>,
     pub configured: BTreeSet<Group>,
     pub started: BTreeSet<Group>,
     /// The share groups whose start every link must have, because they have run since the last hasty failover.
@@ -129,14 +128,6 @@ impl Judge {
             }
         }
         Ok(())
-    }
-
-    /// A rebuilt cluster gets only the literal copies of a pattern that has stayed expanded.
-    pub fn on_create(&mut self, stream: Stream, site: Site) {
-        self.has_lived_at.insert((stream, site));
-        if site != stream.0 || self.rebuilt.contains(&site) {
-            self.born_abroad.insert(stream);
-        }
     }
 
     pub fn on_reset(&mut self, group: Group) {
@@ -185,14 +176,13 @@ impl Judge {
             Reader::Visitor(_) => group.0 == site && !copied.contains(&group.id()),
             _ => group.streams().iter().any(|stream| !homes.contains_key(stream)),
         };
-        self.rebuilt.insert(site);
         self.read.retain(|(group, _)| !is_lost(group));
         self.configured.retain(|group| !is_lost(group));
         self.started.retain(|group| !is_lost(group));
         self.anchored.retain(|group| !is_lost(group));
     }
 
-    fn was_told(&self, site: Site, acl: &Acl) -> bool {
+    pub fn was_told(&self, site: Site, acl: &Acl) -> bool {
         let acl = acl.to_string();
         self.warnings.iter().any(|(about, text)| *about == site && text.contains(&acl))
     }
@@ -230,6 +220,10 @@ impl Rule {
 impl World {
     /// Judges the settled links.
     pub fn judge_access(&mut self) -> Played {
+        let kept = self.sites.iter().flat_map(|site| {
+            self[*site].acls.iter().filter(|acl| self.is_kept_for_moved_clients(*site, acl))
+        });
+        self.judge.kept_grants = kept.cloned().collect();
         self.judge_homes()?;
         self.judge_readers()?;
         for link in self.running_links() {
@@ -358,7 +352,8 @@ impl World {
                         || self.judge.was_told(place.0, acl)
                         || self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)))
             };
-            let is_lagging = self.is_kept_for_moved_clients(place.0, acl);
+            let is_lagging =
+                self.is_kept_for_moved_clients(place.0, acl) || self.judge.kept_grants.contains(acl);
             if !is_lagging && !self.judge.rules.iter().any(is_meant) {
                 return Err(self.opening(acl, place, is_own));
             }
@@ -407,12 +402,6 @@ impl World {
                 Rule::Join(_) => self[home.0].acls.contains(acl),
                 Rule::Hide(_) => true,
                 _ if self.is_hidden(stream, acl) || absent.contains(&stream) => true,
-                // The link has said that the pattern would open other topics, and that new ones need a grant.
-                Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
-                    if self.judge.born_abroad.contains(&stream) && self.judge.was_told(home.0, acl) =>
-                {
-                    true
-                }
                 // A site's patterns never return to it, so the link reports the users of a copy that returns under a prefix.
                 Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
                     if home.0 == stream.0 && *home.1 != stream.name() && self.reports_refusal(home, acl) =>

@@ -51,3 +51,18 @@ fn a_reader_whom_the_standby_refuses_reads_no_restored_topic() {
     let events = [Produce(ORDERS, 1), Grant(Read(ORDERS)), Failover(OUT), Resume, Switch(HOME, Unasked)];
     assert_no_fault(PAIR, &before, &events);
 }
+
+#[test]
+fn the_deletion_of_a_migrated_link_locks_no_reader_out() {
+    let (first, edges) = (Via(East, West, 0), [Edge(East, West, Split)]);
+    let events = [Migrate(first, Unasked), Dismantle(first), Dismantle(first), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadAll(East)), Create(Stream(West, A))], &events);
+}
+
+#[test]
+fn a_pattern_waits_for_the_clients_that_have_moved_on() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let events =
+        [Switch(OUT, Unasked), Create(Stream(East, New)), Failover(Via(West, South, 0)), Resume, Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
