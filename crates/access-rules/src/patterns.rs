@@ -8,7 +8,7 @@ use catalog::acls::AclState;
 use catalog::cuts::STAGING_PREFIX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
-use kafka::api::acls::{Acl, ResourceType};
+use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, Resource, host};
 use settings::link_keys::ACL_SYNC_MODE;
@@ -204,4 +204,24 @@ pub fn is_blocked_for_good(
         let mut promoted = block.mirrors.iter().filter_map(|key| catalog.mirror(key));
         mirrors.pending_failbacks.contains(topic) || promoted.any(|mirror| mirror.is_fenced())
     })
+}
+
+/// Returns the parts of the grants of ALL that the link has created whole. They would outlast its revocation.
+pub fn needless_parts(catalog: &Catalog, link: &Link) -> Vec<Acl> {
+    if !catalog.routes().has_stopped_mirror(link) {
+        return Vec::new();
+    }
+    let mut written = record::recorded(catalog, &link.id);
+    written.retain(|_, state| *state == AclState::Written);
+    let mirrors = DestinationMirrors::of(catalog, link);
+    let is_needless = |acl: &&Acl| {
+        let whole = Acl { operation: Operation::All, ..(*acl).clone() };
+        [Operation::Read, Operation::DescribeConfigs].contains(&acl.operation)
+            && grants_write(&whole)
+            && written.contains_key(&whole)
+            && covers_any(acl, &mirrors.stopped)
+            && !covers_any(acl, &mirrors.mirrored)
+            && !covers_any(acl, &mirrors.pending_failbacks)
+    };
+    written.keys().filter(is_needless).cloned().collect()
 }

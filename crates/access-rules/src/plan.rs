@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
-use kafka::api::acls::{Acl, Permission};
+use kafka::api::acls::{Acl, Operation, Permission};
 use settings::link_keys;
 
 use crate::deny_overlap::MissingDenies;
@@ -446,7 +446,7 @@ impl AclPlan {
             }
             _ => {}
         }
-        if !is_present {
+        if !is_present && !input.at_destination.contains(&Acl { operation: Operation::All, ..acl.clone() }) {
             self.remarks.insert(acl.clone(), why);
         }
     }

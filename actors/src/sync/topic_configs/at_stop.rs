@@ -214,7 +214,7 @@ async fn sync(set: &StopSet<'_>, include: &BTreeSet<String>, topics: &mut [Topic
     for topic in topics.iter_mut().filter(|topic| topic.wait.is_none()) {
         let Some(source) = topic.source.clone() else { continue };
         let Ok(destination) = topic.destination.clone() else { continue };
-        let pair = ConfigPair::new(include, source, destination);
+        let pair = ConfigPair::new(include, &topic.mirror.replaced_configs, source, destination);
         let errors = [
             unknown_keys_error(include, &pair.source, &pair.destination),
             extra_partitions_error(pair.partitions()),

@@ -25,6 +25,7 @@ pub(crate) mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::replaced_configs::ReplacedConfigs;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Link, LinkId, MirrorKey, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
@@ -220,11 +221,13 @@ impl ConfigSyncRound<'_> {
             destinations.as_deref().unwrap_or_default(),
         );
         *postponed = checker.record(&topics, self.include, NextStep::Sync).await;
-        let both = |(source, destination): (TopicResult, TopicResult)| {
-            Ok(ConfigPair::new(self.include, source?, destination?))
+        let both = |(mirror, (source, destination)): (&'a Arc<MirrorTopic>, (TopicResult, TopicResult))| {
+            let pair = source.and_then(|source| {
+                Ok(ConfigPair::new(self.include, &mirror.replaced_configs, source, destination?))
+            });
+            (&**mirror, pair)
         };
-        let found =
-            mirrors.iter().map(|mirror| &**mirror).zip(sources?.into_iter().zip(destinations?).map(both));
+        let found = mirrors.iter().zip(sources?.into_iter().zip(destinations?)).map(both);
         Ok(found.filter(|(mirror, _)| !postponed.contains(&mirror.name)).collect())
     }
 
@@ -301,10 +304,18 @@ struct ConfigPair {
 impl ConfigPair {
     fn new(
         include: &BTreeSet<String>,
+        replaced: &ReplacedConfigs,
         (mut source, at_source): TopicState,
         (destination, at_destination): TopicState,
     ) -> Self {
-        topic::drop_unset(include, &mut source, &destination);
+        // A temporary value for fillers does not make the mirror set its key.
+        let mut own = destination.clone();
+        own.retain(|key, config| {
+            replaced
+                .get(key)
+                .is_none_or(|entry| entry.is_set_on_topic || !entry.temporary.contains(&config.value))
+        });
+        topic::drop_unset(include, &mut source, &own);
         Self { source, destination, layouts: [at_source, at_destination] }
     }
 

@@ -221,7 +221,9 @@ pub fn outdated(
         let mut of_user = by_principal.get(&*acl.principal).into_iter().flatten();
         of_user.any(|part| is_part_of(part, acl))
     };
-    exported.difference(at_source).filter(|acl| !is_used(acl)).cloned().collect()
+    // A stop leaves no part beside a grant of ALL.
+    let is_in_whole = |acl: &Acl| at_source.contains(&Acl { operation: Operation::All, ..acl.clone() });
+    exported.difference(at_source).filter(|acl| !is_used(acl) && !is_in_whole(acl)).cloned().collect()
 }
 
 fn lost(

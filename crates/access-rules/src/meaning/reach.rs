@@ -83,9 +83,13 @@ impl Reach {
                 hop.is_copy() && hop.link.id != input.link.id && AclSettings::of(&hop.link.configs).is_some()
             })
         };
-        let meant = running.filter(|topic| {
-            (input.link.mirrors.contains_key(*topic) || !has_other_sync(topic))
+        let is_ours = |topic: &str| {
+            (input.link.mirrors.contains_key(topic) || !has_other_sync(topic))
                 && !is_foreign_mirror(input, acl, topic)
+        };
+        // The link on which the clients return from a third cluster would not create these copies again.
+        let meant = running.filter(|topic| {
+            (mirrors.moved_on.contains(*topic) || is_ours(topic))
                 && !is_foreign_deny(input.catalog, input.link, acl, topic)
         });
         let room = COPIES_MAX - self.copies.len();
@@ -130,7 +134,8 @@ fn opened_topic(input: AccessInput<'_>, grant: &Acl) -> Option<Arc<str>> {
         let copy = literal_copy(grant, topic);
         let limit = Acl { permission: Permission::Deny, ..copy.clone() };
         applying_to(sync.at_destination, topic).iter().any(|acl| {
-            let is_local = sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld);
+            let is_local = sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld)
+                && !sync.written_by_others.contains(acl);
             is_local && (is_part_of(&copy, acl) || is_part_of(&limit, acl))
         })
     };

@@ -402,6 +402,12 @@ impl World {
                 Rule::Join(_) => self[home.0].acls.contains(acl),
                 Rule::Hide(_) => true,
                 _ if self.is_hidden(stream, acl) || absent.contains(&stream) => true,
+                // A topic that the moved clients have left behind looks exactly like one of the cluster's own.
+                Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
+                    if stream.1 == Topic::New && home.0 != stream.0 && self.is_listed_as_own(home) =>
+                {
+                    true
+                }
                 // A site's patterns never return to it, so the link reports the users of a copy that returns under a prefix.
                 Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
                     if home.0 == stream.0 && *home.1 != stream.name() && self.reports_refusal(home, acl) =>
@@ -417,6 +423,11 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn is_listed_as_own(&self, Place(site, topic): &Place) -> bool {
+        let mut links = self.fleet.catalog.links.values().filter(|link| destination(link) == *site);
+        links.any(|link| link.homes.own.as_ref().is_some_and(|own| own.topics.contains_key(topic)))
     }
 
     fn reports_refusal(&self, Place(site, topic): &Place, grant: &Acl) -> bool {

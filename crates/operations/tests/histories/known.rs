@@ -616,19 +616,3 @@ fn a_failover_can_miss_the_commits_of_a_group_that_a_wave_has_left_behind() {
     let events = [&away[..], &[Failover(HOME), Resume, Settle, shared, Settle]].concat();
     assert_no_fault(PAIR, &[Create(ORDERS), Create(second), shared], &events);
 }
-
-#[test]
-fn a_group_that_a_failover_has_missed_is_no_own_reader_of_its_former_home() {
-    let job = Group(East, Job);
-    let away = [Produce(ORDERS, 1), Consume(job), Failover(OUT), Produce(ORDERS, 0), Resume];
-    let later = [Switch(HOME, Unasked), Switch(OUT, Unasked), Drill(HOME, job), Resume, Leave(HOME)];
-    assert_no_fault(PAIR, &[Create(ORDERS)], &[&away[..], &later[..]].concat());
-}
-
-#[test]
-fn a_visitor_that_a_failover_has_carried_along_is_no_risk() {
-    let visitor = Consume(Group(West, Visitor(East)));
-    let events =
-        [visitor, Failover(OUT), Produce(ORDERS, 0), Resume, Switch(HOME, Unasked), Settle, visitor, Weeks];
-    assert_no_fault(PAIR, &[Create(ORDERS)], &events);
-}

@@ -66,3 +66,17 @@ fn a_pattern_waits_for_the_clients_that_have_moved_on() {
         [Switch(OUT, Unasked), Create(Stream(East, New)), Failover(Via(West, South, 0)), Resume, Settle];
     assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
 }
+
+#[test]
+fn two_links_agree_on_a_pattern_that_only_one_of_them_may_copy() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(West, South, Plain)];
+    let events = [Migrate(OUT, Unasked), Create(Stream(East, New)), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn the_copies_of_a_pattern_wait_for_the_clients_that_have_moved_on() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let events = [Switch(OUT, Unasked), Switch(Via(West, South, 0), Unasked), Leave(Via(South, West, 0))];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadAll(East)), Create(Stream(West, A))], &events);
+}

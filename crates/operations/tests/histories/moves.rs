@@ -58,8 +58,9 @@ impl World {
         } else if link.prefix().is_empty() || self.sites.len() > 2 {
             return Ok(());
         }
-        // The test runs no group that has work of its own at the destination.
+        // The test runs no group that has work of its own at the destination, or offsets that a failover has left there.
         let is_guest = matches!(group.1, Reader::Job | Reader::Shared)
+            && !self.judge.left_unsynced.contains(&group)
             && self.places_of(group).is_some_and(|places| places.iter().all(|place| place.0 != site));
         for (stream, place) in self.copies(&link) {
             if is_guest && group.streams().contains(&stream) {
@@ -95,6 +96,13 @@ impl World {
             };
             let unsynced = Vec::from_iter(self.judge.started.iter().filter(is_unsynced).copied());
             self.judge.left_unsynced.extend(unsynced);
+            // No round has seen these visitors before the moved clients' groups arrive beside them.
+            let seated = self.seats.iter().filter(|(_, seat)| seat.0 == destination(&link));
+            let unseen = seated.map(|((group, _), _)| *group).filter(|group| {
+                matches!(group.1, Reader::Visitor(_))
+                    && link.topics_of_own_reader(&group.id()).next().is_none()
+            });
+            self.judge.newcomers.extend(unseen);
             // A carried group also reads the topics of earlier waves, and its commits go back to their home.
             let (carried, mut homes) = (self.judge.carried.clone(), self.homes.clone());
             homes.retain(|_, home| home.0 == destination(&link));

@@ -11,9 +11,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use access_rules::grants::Topics;
-use access_rules::patterns::{Obstacle, Obstacles, of_stopped_topics, risk};
+use access_rules::patterns::{Obstacle, Obstacles, needless_parts, of_stopped_topics, risk};
 use access_rules::record;
 use access_rules::settings::AclSettings;
+use catalog::acls::AclState;
 use catalog::risks::{RiskChange, RiskKind};
 use catalog::{Catalog, Link};
 use data_path::status::problem::{Problem, ProblemKind};
@@ -23,7 +24,9 @@ use kafka::api::topics;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
-use super::attempt::{Attempt, Failure, within};
+use super::attempt::{Attempt, Failure, check_all, within};
+use super::read::connect;
+use super::writer::record_changes;
 use crate::sync::context::LinkContext;
 use crate::sync::side::Side;
 
@@ -93,6 +96,21 @@ pub(super) async fn create_after_repair(
     create_after_stop(context, attempt, &applied.catalog, link, patterns).await.map(drop)
 }
 
+/// This needs no source, so an operator who revokes a grant of ALL during an outage leaves no READ behind.
+async fn delete_parts(attempt: Attempt<'_>) -> Result<(), Failure> {
+    let applied = attempt.catalog.applied();
+    let Some(link) = applied.catalog.links.get(attempt.link) else { return Ok(()) };
+    let parts = needless_parts(&applied.catalog, link);
+    if parts.is_empty() {
+        return Ok(());
+    }
+    let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
+    check_all(&attempt.send_deletions(&connection, &parts).await?)?;
+    let written = parts.iter().map(|acl| (acl.clone(), AclState::Written)).collect();
+    let changes = record::changes(&written, parts.into_iter().map(|acl| (acl, None)));
+    Ok(record_changes(attempt.catalog, attempt.link, changes).await?)
+}
+
 /// The first step of each round. It completes what no stop or set-up has done, for example because the last mirror
 /// under a pattern was deleted or belonged to another link.
 #[derive(Default)]
@@ -124,6 +142,8 @@ impl PatternUpkeep {
         self.report(withdrawn, "a prefixed or wildcard ACL still allows writes to a mirror topic", found);
         let created = self.create(context, attempt).await;
         self.report(created, "the prefixed and wildcard ACLs of stopped topics are not created yet", found);
+        let deleted = Box::pin(delete_parts(attempt)).await;
+        self.report(deleted, "the parts of grants that a stop has created whole are not deleted yet", found);
         for (pattern, obstacle) in &self.obstacles {
             let remark = format!(
                 "is not granted on new topics, because {obstacle}: create it manually if it is needed"
