@@ -168,6 +168,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         has_rebuilt_source: false,
         return_block: None,
         hiding: None,
+        source_epochs: Default::default(),
         producer: None,
         stop: None,
         offsets_at_stop: None,

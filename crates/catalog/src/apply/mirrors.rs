@@ -90,6 +90,7 @@ impl Catalog {
             has_rebuilt_source: false,
             return_block: None,
             hiding: None,
+            source_epochs: Arc::default(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);

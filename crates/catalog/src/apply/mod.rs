@@ -227,7 +227,7 @@ impl Catalog {
                 self.record_denies(&link, writers.into_iter().map(Into::into).collect(), state)
             }
             Action::RecordDenials { link, denied, state } => self.record_denies(&link, denied, state),
-            Action::AdvanceHiding { link, topics, to } => self.advance_hiding(&link, &topics, to.as_ref()),
+            Action::AdvanceHiding { link, topics, to } => self.advance_hiding(&link, &topics, &to),
             Action::RecordSourceEpochs { link, epochs } => self.record_source_epochs(&link, epochs),
             Action::EndSourceWatch { link, verdicts } => self.end_source_watch(&link, &verdicts),
             Action::BlockSources { link, topics } => self.block_sources(&link, &topics),

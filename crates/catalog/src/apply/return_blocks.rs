@@ -22,17 +22,19 @@ impl Catalog {
         }
     }
 
-    /// A mirror without epochs gets no block.
+    /// Begins the watch of each failed-over mirror. One without epochs gets no block.
     pub(super) fn record_source_epochs(
         &mut self,
         id: &LinkId,
         epochs: Vec<(Arc<str>, Arc<[i32]>)>,
     ) -> ApplyResult {
-        for (topic, epochs) in epochs {
-            let key = MirrorKey { link: id.clone(), topic };
-            if self.mirror(&key).is_some_and(|mirror| mirror.return_block == Some(ReturnBlock::Due)) {
-                self.mirror_mut(&key)?.return_block =
-                    (!epochs.is_empty()).then_some(ReturnBlock::Watching(epochs));
+        for (topic, seen) in epochs {
+            let Ok(mirror) = self.mirror_mut(&MirrorKey { link: id.clone(), topic }) else { continue };
+            let epochs = mirror.source_epochs_with(&seen);
+            if mirror.return_block == Some(ReturnBlock::Due) {
+                mirror.return_block = (!epochs.is_empty()).then_some(ReturnBlock::Watching(epochs));
+            } else if !mirror.is_fenced() {
+                mirror.source_epochs = epochs;
             }
         }
         Ok(Outcome::Done)

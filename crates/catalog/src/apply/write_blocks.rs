@@ -48,12 +48,22 @@ impl Catalog {
         for topic in topics {
             link.mirrors.get(topic).ok_or_else(|| CommandError::not_found("mirror", topic))?.stopped()?;
         }
-        for mirror in mirrors {
-            self.update_block(link.cluster_id_at(side), mirror.topic_at(side), |known| {
-                Some(requested(known, id))
-            });
+        let cluster_id = link.cluster_id_at(side);
+        for topic in mirrors.map(|mirror| mirror.topic_at(side)) {
+            // An accepted restore holds its block itself. A repeated request would take that over, and lift it when it is
+            // refused.
+            if !self.is_failing_back_to(cluster_id, topic) {
+                self.update_block(cluster_id, topic, |known| Some(requested(known, id)));
+            }
         }
         Ok(Outcome::Done)
+    }
+
+    fn is_failing_back_to(&self, cluster_id: &Arc<str>, topic: &str) -> bool {
+        let links = self.links.values().filter(|link| link.destination_cluster_id == *cluster_id);
+        links.filter_map(|link| link.mirrors.get(topic)).any(|mirror| {
+            mirror.is_pending_failback() && mirror.stop.is_none() && mirror.first_failure().is_none()
+        })
     }
 
     /// Lifts those of the link's blocks on one side that precede a deletion, and whose topic `is_lifted`.

@@ -667,9 +667,9 @@ pub enum Action {
     AdvanceHiding {
         link: LinkId,
         topics: Vec<Arc<str>>,
-        to: Option<crate::hiding::Hiding>,
+        to: crate::hiding::Hiding,
     },
-    /// Records the leader epochs that the source topics of these mirrors had before their failover.
+    /// Records the leader epochs of the source topics of these mirrors, for the last time after their failover.
     RecordSourceEpochs {
         link: LinkId,
         epochs: Vec<(Arc<str>, Arc<[i32]>)>,

@@ -1,7 +1,7 @@
 //! Keeps consumers out of a mirror while it may hold fillers (ADR 36).
 //!
 //! A partition asks for it before its first filler, and waits. The link's manager creates and deletes the
-//! [ACLs](crate::read_only).
+//! [ACLs](crate::read_only). They cover the whole topic, so only a mirror that has never been open gets them.
 
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub enum Hiding {
     Impossible(Arc<str>),
     /// The fillers are gone, and the ACLs are being deleted.
     Ending,
+    /// The mirror has been ACTIVE, whether or not it was hidden before.
+    Over,
 }
 
 impl MirrorTopic {
@@ -26,6 +28,12 @@ impl MirrorTopic {
         self.partitions
             .iter()
             .any(|p| p.prefix.is_some_and(|prefix| !prefix.settled) || p.may_show_first_copy_fillers())
+    }
+
+    /// Returns true if the topic may have readers that no request finds, and that a hiding would lock out. A failback
+    /// that skips history deletes records beneath such readers anyway, so its plan has them stopped.
+    pub fn was_open(&self) -> bool {
+        self.hiding == Some(Hiding::Over) || (self.existing_topic().is_some() && self.history_skip.is_none())
     }
 
     pub fn is_to_be_hidden(&self) -> bool {
@@ -38,13 +46,14 @@ impl MirrorTopic {
     }
 
     /// Returns true if the hiding may change to `to` now.
-    pub fn may_advance_hiding(&self, to: Option<&Hiding>) -> bool {
-        use Hiding::{Ending, Hidden, Impossible, Wanted};
+    pub fn may_advance_hiding(&self, to: &Hiding) -> bool {
+        use Hiding::{Ending, Hidden, Impossible, Over, Wanted};
         let is_needed = self.may_show_fillers() && !self.is_fenced();
         match (&self.hiding, to) {
-            (None | Some(Ending), Some(Wanted)) => is_needed,
-            (Some(Wanted), Some(Hidden | Impossible(_))) | (Some(Ending), None) => true,
-            (Some(Wanted | Hidden), Some(Ending)) | (Some(Impossible(_)), None) => !is_needed,
+            (None | Some(Ending), Wanted) => is_needed && !self.was_open(),
+            (Some(Wanted), Hidden | Impossible(_)) | (Some(Ending), Over) => true,
+            (Some(Wanted | Hidden), Ending) | (Some(Impossible(_)), Over) => !is_needed,
+            (None, Over) => self.producer.is_some() && !self.may_show_fillers() && !self.is_fenced(),
             _ => false,
         }
     }

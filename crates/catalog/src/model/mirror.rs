@@ -121,6 +121,8 @@ pub struct MirrorTopic {
     /// Set from a failover until its source responds again.
     pub return_block: Option<crate::write_blocks::ReturnBlock>,
     pub hiding: Option<crate::hiding::Hiding>,
+    /// The highest known leader epoch of each source partition, from which `return_block` starts.
+    pub source_epochs: Arc<[i32]>,
 }
 
 impl MirrorTopic {

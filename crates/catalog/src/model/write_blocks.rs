@@ -77,6 +77,12 @@ impl MirrorTopic {
         }
     }
 
+    /// Returns the recorded leader epochs of the source, raised to `seen`. A broker with stale metadata lowers none.
+    pub fn source_epochs_with(&self, seen: &[i32]) -> Arc<[i32]> {
+        let higher = |index| self.source_epochs.get(index).max(seen.get(index)).copied();
+        (0..).map_while(higher).collect()
+    }
+
     /// Returns true while the mirror has a promotion that is not final.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.stop.is_some() && !self.is_fenced() && !self.is_landing()

@@ -35,8 +35,12 @@ fn mirrors(link: &Link, selects: impl Fn(&MirrorTopic) -> bool) -> Topics {
     link.mirrors.values().filter(|mirror| selects(mirror)).map(|mirror| mirror.name.clone()).collect()
 }
 
+fn may_open(mirror: &MirrorTopic) -> bool {
+    mirror.hiding.is_some() && mirror.may_advance_hiding(&Hiding::Over)
+}
+
 fn may_end(mirror: &MirrorTopic) -> bool {
-    mirror.may_advance_hiding(Some(&Hiding::Ending)) || mirror.may_advance_hiding(None)
+    mirror.may_advance_hiding(&Hiding::Ending) || may_open(mirror)
 }
 
 impl LinkTask for HidingTask {
@@ -83,12 +87,12 @@ async fn hide(context: &LinkContext, attempt: Attempt<'_>) -> Result<(), Failure
     let placed = place(attempt, &context.locks.authorizers.destination, Denial::Everything, topics).await;
     let (plan, created) = match placed {
         Err(Failure::Refused(why)) if !wanted.is_empty() => {
-            return advance(attempt, &wanted, Some(Hiding::Impossible(why.into()))).await;
+            return advance(attempt, &wanted, Hiding::Impossible(why.into())).await;
         }
         other => other?,
     };
     for (why, open) in &plan.open {
-        advance(attempt, &(open & &wanted), Some(Hiding::Impossible((*why).into()))).await?;
+        advance(attempt, &(open & &wanted), Hiding::Impossible((*why).into())).await?;
         wanted = &wanted - open;
     }
     // An earlier round may have created the ACLs, and failed before the brokers showed them.
@@ -98,16 +102,16 @@ async fn hide(context: &LinkContext, attempt: Attempt<'_>) -> Result<(), Failure
         read_back::wait(context, attempt, &last, AclWrite::Create, &Topics::new()).await?;
         tokio::time::sleep(WAITING_FETCH_MAX).await;
     }
-    advance(attempt, &wanted, Some(Hiding::Hidden)).await
+    advance(attempt, &wanted, Hiding::Hidden).await
 }
 
 /// Opens the mirrors whose fillers are gone. They become ACTIVE only once the brokers admit their readers.
 async fn show(context: &LinkContext, attempt: Attempt<'_>, link: &Link) -> Result<(), Failure> {
-    let ended = mirrors(link, |mirror| mirror.may_advance_hiding(Some(&Hiding::Ending)));
-    advance(attempt, &ended, Some(Hiding::Ending)).await?;
+    let ended = mirrors(link, |mirror| mirror.may_advance_hiding(&Hiding::Ending));
+    advance(attempt, &ended, Hiding::Ending).await?;
     let applied = context.catalog.applied();
     let link = applied.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
-    let ending = mirrors(link, |mirror| mirror.may_advance_hiding(None));
+    let ending = mirrors(link, may_open);
     let mut denies = placed(&applied.catalog, link, |topic| ending.contains(topic));
     denies.retain(|denied| denied.denial == Denial::Everything);
     let gate = while_link(attempt, &denies, |link, denied| !link.needs_deny(denied));
@@ -121,10 +125,10 @@ async fn show(context: &LinkContext, attempt: Attempt<'_>, link: &Link) -> Resul
     if let Some(last) = lifted.last().map(deny) {
         read_back::wait(context, attempt, &last, AclWrite::Delete, &Topics::new()).await?;
     }
-    advance(attempt, &ending, None).await
+    advance(attempt, &ending, Hiding::Over).await
 }
 
-async fn advance(attempt: Attempt<'_>, topics: &Topics, to: Option<Hiding>) -> Result<(), Failure> {
+async fn advance(attempt: Attempt<'_>, topics: &Topics, to: Hiding) -> Result<(), Failure> {
     for topics in Vec::from_iter(topics.iter().cloned()).chunks(ACLS_PER_REQUEST) {
         let action =
             Action::AdvanceHiding { link: attempt.link.clone(), topics: topics.to_vec(), to: to.clone() };

@@ -344,7 +344,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::BlockQuietSources { link: LinkId("l".into()), topics: vec!["t".into()] },
         Action::SetDeletionBlocks { link: LinkId("l".into()), side: catalog::whereabouts::Side::Source, topics: vec!["t".into()], is_blocked: true },
         Action::RecordDenials { link: LinkId("l".into()), denied: vec![catalog::read_only::DeniedWriter { topic: "t".into(), principal: "User:a".into(), denial: catalog::read_only::Denial::Everything }], state: None },
-        Action::AdvanceHiding { link: LinkId("l".into()), topics: vec!["t".into()], to: Some(catalog::hiding::Hiding::Impossible("w".into())) },
+        Action::AdvanceHiding { link: LinkId("l".into()), topics: vec!["t".into()], to: catalog::hiding::Hiding::Impossible("w".into()) },
         Action::RecordSourceEpochs { link: LinkId("l".into()), epochs: vec![("t".into(), [3].into())] },
         Action::EndSourceWatch { link: LinkId("l".into()), verdicts: vec![("t".into(), true)] },
         Action::RecordLatestTopics { link: LinkId("l".into()), topics: catalog::latest::LatestTopics::of([("t", catalog::TopicId([1; 16]))].into_iter()) },

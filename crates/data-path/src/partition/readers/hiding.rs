@@ -28,7 +28,7 @@ pub async fn ensure(risks: &ReaderRisks<'_>) -> Result<(), ResumeError> {
     }
     if matches!(hiding(&applied), None | Some(Hiding::Ending)) {
         let topics = vec![mirror.topic.clone()];
-        let action = Action::AdvanceHiding { link: mirror.link.clone(), topics, to: Some(Hiding::Wanted) };
+        let action = Action::AdvanceHiding { link: mirror.link.clone(), topics, to: Hiding::Wanted };
         catalog.submit_with_retry(action).await.map_err(|error| retry(error.to_string()))?;
     }
     let is_decided =
