@@ -9,12 +9,13 @@
 //! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
 //! - `revert` waits until the groups and ACLs of reverted topics are protected again.
 //! - `source_activity` reports the clients that still use the source after a stop.
-//! - `source_return` blocks the source of a failover when it returns.
+//! - `source_return` blocks the source of a failover when it returns, and `source_epochs` records the evidence for that.
 //! - `whereabouts` records whether the clients have followed a stop, for the other standbys of its origin.
 
 pub(crate) mod registry_mirrors;
 mod revert;
 pub(crate) mod source_activity;
+pub(crate) mod source_epochs;
 pub(crate) mod source_return;
 mod stops_first;
 pub(crate) mod whereabouts;

@@ -17,7 +17,7 @@ use futures_util::future::try_join_all;
 use kafka::api::acls::Operation;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{authorized, offsets};
-use kafka::{Client, ErrorCode, Metadata};
+use kafka::{Client, Connection, ErrorCode};
 
 use crate::sync::acls::write_block;
 use crate::sync::context::LinkContext;
@@ -27,18 +27,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const TOPICS_PER_COMMAND: usize = 500;
 /// The number of partitions that are searched for a record from after the failover.
 const SEARCHED_MAX: usize = 32;
+/// A partition that has had more leaders since that record has been running for too long to judge.
+const LATER_LEADERS_MAX: usize = 8;
 
 /// A stopped mirror, and the leader epochs of its source before the failover.
 type Watched<'a> = (&'a MirrorTopic, &'a [i32]);
 
-#[derive(Default)]
-pub(crate) struct ReturnWatch {
-    has_failed: bool,
-}
-
-fn due(link: &Link) -> impl Iterator<Item = &Arc<MirrorTopic>> {
-    link.mirrors.values().filter(|mirror| mirror.return_block == Some(ReturnBlock::Due))
-}
+pub(crate) struct ReturnWatch;
 
 fn watched(link: &Link) -> impl Iterator<Item = Watched<'_>> {
     link.mirrors.values().filter_map(|mirror| match &mirror.return_block {
@@ -54,46 +49,28 @@ impl LinkTask for ReturnWatch {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
-        let is_due = due(link).next().is_some();
-        if !context.manages(link) || !(is_due || watched(link).next().is_some()) {
-            Schedule::Off
-        } else if is_due && !self.has_failed {
-            Schedule::Now
-        } else {
+        // One verdict covers all topics of the failover.
+        let lacks_epochs =
+            || link.mirrors.values().any(|mirror| mirror.return_block == Some(ReturnBlock::Due));
+        if context.manages(link) && watched(link).next().is_some() && !lacks_epochs() {
             Schedule::After(INTERVAL * context.clusters.size().factor())
+        } else {
+            Schedule::Off
         }
     }
 
+    /// The next round repeats what has failed.
     async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
-        let known = context.clusters.metadata().source;
-        let epochs =
-            Vec::from_iter(due(link).map(|mirror| (mirror.name.clone(), known_epochs(&known, mirror))));
-        let id = || link.id.clone();
-        let actions = if epochs.is_empty() {
-            let verdicts = Box::pin(judge(context, link)).await.unwrap_or_else(|why| {
-                tracing::debug!(link = %link.name, why, "the source of the failover has not returned");
-                Vec::new()
-            });
-            let parts = verdicts.chunks(TOPICS_PER_COMMAND);
-            Vec::from_iter(parts.map(|part| Action::EndSourceWatch { link: id(), verdicts: part.to_vec() }))
-        } else {
-            if let topics @ 1.. = epochs.iter().filter(|(_, epochs)| epochs.is_empty()).count() {
-                tracing::warn!(link = %link.name, topics, "this node has not seen the source's leader epochs, so its return blocks nothing");
-            }
-            let parts = epochs.chunks(TOPICS_PER_COMMAND);
-            Vec::from_iter(parts.map(|part| Action::RecordSourceEpochs { link: id(), epochs: part.to_vec() }))
-        };
-        self.has_failed = context.catalog.submit_together(actions).await.iter().any(Result::is_err);
+        let verdicts = Box::pin(judge(context, link)).await.unwrap_or_else(|why| {
+            tracing::debug!(link = %link.name, why, "the source of the failover has not returned");
+            Vec::new()
+        });
+        let parts = verdicts.chunks(TOPICS_PER_COMMAND);
+        let actions =
+            parts.map(|part| Action::EndSourceWatch { link: link.id.clone(), verdicts: part.to_vec() });
+        context.catalog.submit_together(actions.collect()).await;
         Vec::new()
     }
-}
-
-/// Returns no epoch unless all are known.
-fn known_epochs(known: &Metadata, mirror: &MirrorTopic) -> Arc<[i32]> {
-    let Some(Ok(topic)) = known.topics.get(&*mirror.source_topic) else { return Arc::default() };
-    let epochs =
-        topic.partitions.values().map(|partition| Some(partition.leader_epoch).filter(|epoch| *epoch >= 0));
-    epochs.collect::<Option<_>>().unwrap_or_default()
 }
 
 /// Says for each watched topic whether to block it, or why the decision must wait.
@@ -211,13 +188,34 @@ async fn took_writes_after_failover(
     let searches = by_growth.into_iter().rev().take(SEARCHED_MAX);
     let searches = searches.map(|((_, at), (leader, current, earlier, failover_ms))| async move {
         let connection = source.control(leader).await?;
-        let first_after =
-            offsets::offset_at(&connection, &at.topic, at.partition, current, failover_ms).await?;
-        let earlier_end = offsets::epoch_end(&connection, &at, current, earlier).await?;
-        Ok::<_, kafka::Error>(
-            first_after.is_some_and(|first| earlier_end.is_none_or(|end| first < end.end_offset)),
-        )
+        match offsets::offset_at(&connection, &at.topic, at.partition, current, failover_ms).await? {
+            Some(first) => is_of_earlier_leader(&connection, &at, first, earlier, current).await,
+            None => Ok(false),
+        }
     });
     let found = try_join_all(Vec::from_iter(searches)).await;
     Ok(found.map_err(|error| error.to_string())?.contains(&true))
+}
+
+/// Returns true if the leader that accepted the record at `offset` had led before the failover, or in doubt. The `known`
+/// epoch may be outdated, so a later leader counts too if it has accepted the previous record, which is from before.
+async fn is_of_earlier_leader(
+    connection: &Connection,
+    at: &TopicPartition,
+    offset: i64,
+    known: i32,
+    current: i32,
+) -> Result<bool, kafka::Error> {
+    let mut epoch = current;
+    for _ in 0..LATER_LEADERS_MAX {
+        if epoch <= known {
+            break;
+        }
+        let Some(before) = offsets::epoch_end(connection, at, current, epoch - 1).await? else { break };
+        if before.end_offset <= offset {
+            return Ok(before.end_offset < offset);
+        }
+        epoch = before.leader_epoch;
+    }
+    Ok(true)
 }

@@ -15,6 +15,7 @@ use crate::lifecycle::deleted_topics::DeletedTopics;
 use crate::lifecycle::link_operation::OperationTask;
 use crate::lifecycle::link_operation::registry_mirrors::RegistryMirrorRemoval;
 use crate::lifecycle::link_operation::source_activity::SourceWatch;
+use crate::lifecycle::link_operation::source_epochs::EpochRecorder;
 use crate::lifecycle::link_operation::source_return::ReturnWatch;
 use crate::lifecycle::link_operation::whereabouts::ClientWatch;
 use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
@@ -78,7 +79,8 @@ impl LinkContext {
             self.rounds(|_| WriteBlockTask::default()),
             self.rounds(|_| RegistryMirrorRemoval::default()),
             self.rounds(|_| SourceWatch::default()),
-            self.rounds(|_| ReturnWatch::default()),
+            self.rounds(|_| EpochRecorder::default()),
+            self.rounds(|_| ReturnWatch),
             self.rounds(|_| ClientWatch::default()),
             // A task cancels an earlier one with the same name, so each probe has its own.
             self.internal("TopicListProbe", |context| runner::run(context, ListProbe::new(List::Topics))),

@@ -78,9 +78,7 @@ impl LinkFleet {
     /// Fills the source and starts the nodes. The link does not exist yet.
     pub async fn start(shape: Shape) -> Self {
         let clusters = Clusters::without_topics(shape.brokers);
-        let consensus = FakeConsensus::new((1..=shape.nodes).map(node));
-        consensus.clock.get_or_init(|| clusters.clocks().wall);
-        consensus.batcher.get_or_init(Default::default);
+        let consensus = new_consensus(shape, &clusters);
         let world = Self {
             fleet: TestFleet { consensus, clusters },
             shape,
@@ -88,18 +86,28 @@ impl LinkFleet {
             west_wire: Wire::new(!shape.seed, shape.delay_max),
         };
         world.fill_clusters();
-        world.admit_nodes(shape.nodes);
+        world.start_nodes().await;
+        world
+    }
+
+    /// Starts an empty fleet between the same clusters.
+    pub async fn replace_fleet(&mut self) {
+        self.fleet.consensus = new_consensus(self.shape, &self.fleet.clusters);
+        self.start_nodes().await;
+    }
+
+    async fn start_nodes(&self) {
+        self.admit_nodes(self.shape.nodes);
         for name in ["east", "west"] {
             let configs = BTreeMap::from([("bootstrap.servers".to_owned(), format!("{name}:9091"))]);
             let create = Action::CreateCluster { name: name.into(), cluster_id: name.into(), configs };
-            world.consensus.apply(create).expect("accepted");
+            self.consensus.apply(create).expect("accepted");
         }
-        for id in 1..=shape.nodes {
-            world.run_node(id, world.counted_dial()).await;
+        for id in 1..=self.shape.nodes {
+            self.run_node(id, self.counted_dial()).await;
         }
         // The coordinator places partitions only on nodes that have sent a heartbeat.
         sleep(5 * SECOND).await;
-        world
     }
 
     /// Returns a fleet whose link has copied everything and is idle.
@@ -235,8 +243,8 @@ impl LinkFleet {
             let records: Vec<_> = (0..RECORDS).map(|_| Record::new(now_ms, "value")).collect();
             let batch = test_client::batch::write(&records, BatchIdentity::NONE);
             let rules = state.topic(topic).expect("a topic").configs.rules();
-            let log = &mut state.partition_mut(topic, 0).expect("a partition").log;
-            log.append(&batch, &rules, 0, now_ms).expect("appended");
+            let partition = state.partition_mut(topic, 0).expect("a partition");
+            partition.log.append(&batch, &rules, partition.leader_epoch, now_ms).expect("appended");
         });
     }
 
@@ -284,6 +292,13 @@ impl LinkFleet {
         }
         assert_eq!(self.unequal_offset(), None);
     }
+}
+
+fn new_consensus(shape: Shape, clusters: &Clusters) -> Arc<FakeConsensus> {
+    let consensus = FakeConsensus::new((1..=shape.nodes).map(node));
+    consensus.clock.get_or_init(|| clusters.clocks().wall);
+    consensus.batcher.get_or_init(Default::default);
+    consensus
 }
 
 pub fn topic(number: usize) -> String {

@@ -43,6 +43,7 @@ mod schemas;
 mod secrets;
 mod selection;
 mod skipped_history;
+mod source_return;
 mod standbys;
 mod stop_waits;
 mod topic_configs;
