@@ -7,6 +7,7 @@ pub(crate) mod create;
 pub mod deleted_topics;
 mod empty_logs;
 pub mod link_operation;
+pub(crate) mod open_mirrors;
 pub mod preflight;
 pub mod start_offset;
 pub(crate) mod stop;

@@ -10,10 +10,14 @@ use kafka::Client;
 use kafka::record::filler::GAP_KEY;
 use settings::link_keys::GAP_FILL_PREFIX;
 
-use super::MirrorPlan;
+use super::{ExistingTopic, MirrorPlan};
 
 const HIDDEN: &str = "ACLs hide the topic from its readers until the mirror is ACTIVE, and where they cannot, a consumer \
                       that starts earlier must skip records with the header";
+
+fn was_open(plan: &MirrorPlan) -> bool {
+    matches!(plan.existing, Some(ExistingTopic::Adopted(_)))
+}
 
 /// Looks for the topic's readers and adds the warnings, if the plan has a prefix that needs filler records.
 pub(super) async fn forecast(
@@ -41,9 +45,10 @@ pub(super) async fn forecast(
         plan.has_marker_prefix = true;
         return;
     }
-    let choice = (!readers.is_empty()).then(|| facts.choose());
+    let was_open = was_open(plan);
+    let choice = (was_open || !readers.is_empty()).then(|| facts.choose());
     plan.has_marker_prefix = choice == Some(Choice::Markers);
-    let groups = name_groups(&readers);
+    let groups = if readers.is_empty() { "consumers".to_owned() } else { name_groups(&readers) };
     plan.warnings.push(match choice {
         None => format!(
             "the offsets before the first record get filler records; {HIDDEN} {GAP_KEY}"
@@ -56,7 +61,7 @@ pub(super) async fn forecast(
             "{groups} at the destination would receive filler records, so the offsets before the first record get \
              invisible markers, which are slower; the mirror is held if Lockstep may not write markers"
         ),
-        Some(Choice::Hold(no_markers)) => format!("the mirror will be held: {}", hold_reason(&readers, &no_markers)),
+        Some(Choice::Hold(no_markers)) => format!("the mirror will be held: {}", hold_reason(&readers, was_open, &no_markers)),
     });
     let unchecked = survey.blind_spot.iter();
     plan.warnings.extend(
@@ -85,6 +90,7 @@ pub(super) async fn forecast_first_copy(
         catalog.capabilities_of(&link.destination_cluster_id),
         &plan.topic_configs,
     )
+    .or_else(|| first_copy::open_topic_obstacle(was_open(plan), &link.configs))
     .or_else(|| first_copy::reader_obstacle(&survey.readers(&plan.mirror_topic), &link.configs));
     plan.warnings.push(match obstacle {
         Some(obstacle) => format!("the first copy will use markers, which are slow, because {obstacle}"),

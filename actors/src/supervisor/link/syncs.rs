@@ -19,6 +19,7 @@ use crate::lifecycle::link_operation::source_epochs::EpochRecorder;
 use crate::lifecycle::link_operation::source_return::ReturnWatch;
 use crate::lifecycle::link_operation::whereabouts::ClientWatch;
 use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
+use crate::lifecycle::open_mirrors::OpenMirrors;
 use crate::lifecycle::stop::evidence::UpstreamWatch;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
@@ -67,6 +68,7 @@ impl LinkContext {
             self.rounds(|_| AclTask::default()),
             self.rounds(|_| ReadOnlyTask::default()),
             self.rounds(|_| HidingTask::default()),
+            self.rounds(|_| OpenMirrors),
             self.rounds(AutoCreate::new),
             self.rounds(|_| DeletedTopics::default()),
             self.rounds(|_| OffsetRestore::default()),

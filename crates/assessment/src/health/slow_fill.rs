@@ -68,8 +68,12 @@ fn quicker_method(
         _ if method == GapFill::FirstCopy => (GapFill::Cleaner, tombstones),
         _ => (GapFill::FirstCopy, tombstones),
     };
-    let config = format!("{GAP_FILL}={}", quicker.name());
-    Some(match mirror.configs.contains_key(GAP_FILL.name) {
+    let mut config = format!("{GAP_FILL}={}", quicker.name());
+    let is_own = mirror.configs.contains_key(GAP_FILL.name);
+    if quicker == GapFill::FirstCopy && mirror.was_open() && !is_own {
+        config.push_str(&format!(" --config {GAP_FILL_PREFIX}=record"));
+    }
+    Some(match is_own {
         true => format!("to speed it up with {fillers}, create the mirror again with --config {config}"),
         false => format!("to speed up the link's mirrors with {fillers}, run {}", update(link, &config)),
     })

@@ -126,10 +126,10 @@ pub const MIRROR_ERRORS: Family = Family {
         },
         Code {
             name: "HELD_FOR_READERS",
-            meaning: "A group at the destination would receive the fillers before the first record.",
+            meaning: "A group, or a reader of a topic that has been open, would receive the fillers before the first record.",
             consequence: "The partition is parked, and its lag grows.",
-            fix: "Stop the named consumers until the mirror is ACTIVE, or run 'lockstep link update LINK \
-                --config gap.fill.prefix=record' to let them receive the fillers. Lockstep retries \
+            fix: "Allow markers, for example with a higher gap.fill.markers.max. Or stop the consumers until the mirror \
+                is ACTIVE, and run 'lockstep link update LINK --config gap.fill.prefix=record'. Lockstep retries \
                 automatically.",
         },
         Code {

@@ -279,10 +279,10 @@ table! {
         "Start consumers after those records are gone. Consumers can also skip fillers, which have the header \
          __lockstep.filler. Check the results of a group that may have received some.";
     HeldForReaders(Error, None) in HeldForReaders:
-        "A mirror does not fill its prefix, because a group would read the fillers.",
-        "The mirror gets no records.",
-        "Stop these consumers at the destination until the mirror is ACTIVE, or let them receive fillers with \
-         'lockstep link update LINK --config gap.fill.prefix=record'.";
+        "A partition does not fill its prefix, because a group or a reader of the open topic would receive the fillers.",
+        "The partition gets no records.",
+        "Allow markers, for example with a higher gap.fill.markers.max. Or stop the consumers at the destination until the \
+         mirror is ACTIVE, and run 'lockstep link update LINK --config gap.fill.prefix=record'.";
     LateStart(Notice, LeavesOut) in LateStart:
         "A setting lets a mirror start after the oldest record of its source, or its topic had deleted records before it \
          became a mirror.",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use catalog::{Capabilities, Capability};
-use settings::link_keys::GAP_FILL_MARKERS_MAX;
+use settings::link_keys::{GAP_FILL_MARKERS_MAX, GAP_FILL_PREFIX};
 use tokio::time::Instant;
 
 use crate::config::fill_rates::GapEstimate;
@@ -33,6 +33,16 @@ pub fn cleaning_obstacle(capabilities: &Capabilities, topic_configs: &Values) ->
 pub fn reader_obstacle(readers: &[&str], link_configs: &Values) -> Option<String> {
     (!readers.is_empty() && !accepts_fillers(link_configs))
         .then(|| format!("{} at the destination would receive the fillers", name_groups(readers)))
+}
+
+/// Returns why a topic that has been open gets no fillers. Hiding it would lock out its readers.
+pub fn open_topic_obstacle(was_open: bool, link_configs: &Values) -> Option<String> {
+    (was_open && !accepts_fillers(link_configs)).then(|| {
+        format!(
+            "the topic has been open to consumers, and the link lacks {GAP_FILL_PREFIX}=record, which lets them receive \
+             the fillers"
+        )
+    })
 }
 
 /// Finds the end of a backlog. The lag behind a busy source is never zero, so the mirror aims at an earlier log end.
@@ -74,8 +84,12 @@ mod tests {
             cleaning_obstacle(&Capabilities::default(), &[("min.compaction.lag.ms".into(), ms.into())].into())
         };
         assert_eq!(["0", "60000", "60001"].map(|ms| lagged(ms).is_some()), [false, false, true]);
+        let accepting = Values::from([("gap.fill.prefix".into(), "record".into())]);
+        let open = [(true, &Values::new()), (false, &Values::new()), (true, &accepting)]
+            .map(|(was_open, configs)| open_topic_obstacle(was_open, configs).is_some());
+        assert_eq!(open, [true, false, false]);
         assert!(reader_obstacle(&["g"], &Values::new()).unwrap().contains("'g'"));
-        assert_eq!(reader_obstacle(&["g"], &[("gap.fill.prefix".into(), "record".into())].into()), None);
+        assert_eq!(reader_obstacle(&["g"], &accepting), None);
     }
 
     #[test]

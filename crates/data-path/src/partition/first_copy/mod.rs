@@ -111,7 +111,10 @@ async fn permitted_phase(
         return Ok(None);
     }
     let without_cleaner = disabled_cleaner(clusters, point.destination_leader).await;
-    if let Some(obstacle) = decide::cleaning_obstacle(&context.capabilities, &configs).or(without_cleaner) {
+    let obstacle = decide::cleaning_obstacle(&context.capabilities, &configs)
+        .or(without_cleaner)
+        .or_else(|| decide::open_topic_obstacle(mirror.was_open(), &link.configs));
+    if let Some(obstacle) = obstacle {
         return Ok(Some(FirstCopy::Markers(obstacle.into())));
     }
     let survey = readers::conclusive_survey(clusters, &mirror.name, mirror.status_since_ms).await;

@@ -80,7 +80,14 @@ impl ReadPrefix<'_> {
 }
 
 /// Returns why a partition is held, with the ways to release it.
-pub fn hold_reason(readers: &[&str], no_markers: &str) -> String {
+pub fn hold_reason(readers: &[&str], was_open: bool, no_markers: &str) -> String {
+    if was_open {
+        return format!(
+            "the topic has been open to consumers at the destination, which would receive the filler records before \
+             the partition's first record, and invisible markers cannot be used because {no_markers}; change that, or \
+             stop all its consumers until the mirror is ACTIVE and set {GAP_FILL_PREFIX}=record on the link"
+        );
+    }
     format!(
         "{} at the destination would receive the filler records before the mirror's first record, and invisible \
          markers cannot be used because {no_markers}; stop those consumers until the mirror is ACTIVE, or set \

@@ -1,7 +1,10 @@
 //! Keeps the fillers of a prefix from the consumers of the mirror topic.
 //!
-//! A short prefix gets markers. Before a longer one, `hiding` has the topic hidden. The resume check looks for readers before a fill. A task looks for them during the fill, and ends the run when it
-//! finds one. The next resume check then trims the fillers and decides again.
+//! A short prefix gets markers. Before a longer one, `hiding` has a new topic hidden. A topic that has been open counts as
+//! one with readers, because not all of them have a group.
+//!
+//! The resume check looks for groups before a fill. A task looks for them during the fill, and ends the run when it finds
+//! one. The next resume check then trims the fillers and decides again.
 
 pub mod decide;
 pub(super) mod hiding;
@@ -43,7 +46,7 @@ const MARKERS_RETRY_WAIT: Duration = Duration::from_secs(30);
 /// Returns the feed that the run may use, given the topic's readers.
 ///
 /// # Errors
-/// Parks the partition if only fillers could fill its prefix and a group would receive them.
+/// Parks the partition if only fillers could fill its prefix and a consumer could receive them.
 pub(super) async fn permitted_feed(
     clusters: &LinkClusters,
     risks: ReaderRisks<'_>,
@@ -59,7 +62,7 @@ pub(super) async fn permitted_feed(
         if point.prefix.is_some_and(|prefix| !prefix.settled)
             && prefix::has_only_prefix(position, point.prefix)
         {
-            risks.held_for(&[]).await?;
+            risks.released().await?;
         }
         return Ok(point.feed);
     };
@@ -77,28 +80,31 @@ pub(super) async fn permitted_feed(
     };
     let partitions = link.mirrors.get(topic).map_or(1, |mirror| mirror.partitions.len());
     let is_short = facts.is_short(decide::link_partitions(&link, partitions));
+    let was_open = link.mirrors.get(topic).is_some_and(|mirror| mirror.was_open());
     let survey = match link.mirrors.get(topic) {
         _ if is_short => Arc::default(),
-        Some(mirror) if !is_accepted => conclusive_survey(clusters, topic, mirror.status_since_ms).await,
+        Some(mirror) if !is_accepted && !was_open => {
+            conclusive_survey(clusters, topic, mirror.status_since_ms).await
+        }
         _ => clusters.readers.fresh(clusters.group_destination()).await,
     };
     let readers = survey.readers(topic);
-    match (is_short || !readers.is_empty()).then(|| facts.choose()) {
+    match (is_short || was_open || !readers.is_empty()).then(|| facts.choose()) {
         None | Some(Choice::Fillers) => {
-            risks.held_for(&[]).await?;
+            risks.released().await?;
             risks.fillers_are_readable(&survey, &link.configs).await?;
             hiding::ensure(&risks).await?;
             Ok(point.feed)
         }
         Some(Choice::Markers) => {
             if denied_at.is_none() {
-                risks.held_for(&[]).await?;
+                risks.released().await?;
             }
             Ok(Feed::Markers { to })
         }
         Some(Choice::Hold(no_markers)) => {
             risks.held_for(&readers).await?;
-            let message = decide::hold_reason(&readers, &no_markers);
+            let message = decide::hold_reason(&readers, was_open, &no_markers);
             Err(ResumeError::Action(ErrorAction::Park { error: MirrorError::HeldForReaders, message }))
         }
     }

@@ -15,12 +15,16 @@ pub struct ReaderRisks<'a> {
 }
 
 impl ReaderRisks<'_> {
-    /// Records the groups that hold the mirror, or that none does. A held partition repeats this at each retry.
+    /// Records that the mirror is held, with the known groups. A held partition repeats this at each retry.
     pub async fn held_for(&self, readers: &[&str]) -> Result<(), ResumeError> {
-        let detail = "mirroring has not begun, because consumers at the destination would receive the fillers before \
-                      the first record";
+        let detail = "a partition is not mirrored, because consumers at the destination would receive the fillers \
+                      before its first record";
         let observed = ObservedRisk { groups: readers.iter().collect(), ..ObservedRisk::new(detail) };
-        self.record(RiskKind::HeldForReaders, (!readers.is_empty()).then_some(observed)).await
+        self.record(RiskKind::HeldForReaders, Some(observed)).await
+    }
+
+    pub async fn released(&self) -> Result<(), ResumeError> {
+        self.record(RiskKind::HeldForReaders, None).await
     }
 
     /// Records who may read the fillers that the topic has or is about to get.
