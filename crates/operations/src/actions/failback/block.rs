@@ -82,6 +82,16 @@ impl<'a> Blocker<'a> {
         self.catalog.deletion_block(self.link, self.side, self.name_of(topic)?)
     }
 
+    /// Returns the topics whose block has ended by now, or has passed to their new mirror.
+    pub fn lifted(&self, topics: &Topics) -> Topics {
+        let applied = self.api.catalog();
+        let state = |name: &Arc<str>| applied.catalog.block_state(self.link.cluster_id_at(self.side), name);
+        let is_lifted = |topic: &&Arc<str>| {
+            matches!(self.name_of(topic).and_then(state), Some(BlockState::Lifting | BlockState::Lifted))
+        };
+        topics.iter().filter(is_lifted).cloned().collect()
+    }
+
     /// Returns why the fleet cannot place a block that a cancellation lifts.
     pub fn obstacle_of_fleet(&self) -> Option<String> {
         if !self.catalog.supports(Feature::SafeDefaults) {

@@ -9,6 +9,7 @@ use api_model::{LinkOperationRow, OperationState, OperationSummary, TopicOutcome
 use catalog::whereabouts::Side;
 use catalog::write_blocks::BlockState;
 use catalog::{Catalog, Link};
+use futures_util::future::BoxFuture;
 
 use super::block::Blocker;
 use super::closing::{Closing, Obstacles, Topics};
@@ -26,6 +27,8 @@ pub(super) struct GuardedRequest {
     pub side: Side,
     pub block_writes: Option<bool>,
     pub block_only: bool,
+    /// Only lifts the blocks of a command that has not started.
+    pub cancel: bool,
     /// True if the request gives up any records.
     pub has_consent: bool,
     pub validate_only: bool,
@@ -41,20 +44,27 @@ pub(super) struct Guard<'a> {
     warnings: Vec<String>,
 }
 
-impl<'a> Guard<'a> {
-    pub fn new(api: &'a Api, cluster: &'a str, name: &'a str, request: GuardedRequest) -> ApiResult<Self> {
-        let guard = Self {
-            api,
-            address: (cluster, name),
-            request,
-            closings: 0,
-            closed: Topics::new(),
-            warnings: Vec::new(),
-        };
-        guard.link(&api.catalog().catalog)?;
-        Ok(guard)
+/// Repeats `attempt` until it has a result. An attempt returns `None` if it has closed topics, which must then be planned
+/// again.
+pub(super) async fn run<'a>(
+    api: &'a Api,
+    address: (&'a str, &'a str),
+    request: GuardedRequest,
+    attempt: impl for<'g> Fn(&'g mut Guard<'a>) -> BoxFuture<'g, ApiResult<Option<LinkOperationRow>>>,
+) -> ApiResult<LinkOperationRow> {
+    let mut guard = Guard { api, address, request, closings: 0, closed: Topics::new(), warnings: Vec::new() };
+    guard.link(&api.catalog().catalog)?;
+    if request.cancel {
+        return guard.cancel().await;
     }
+    loop {
+        if let Some(result) = attempt(&mut guard).await.transpose() {
+            return guard.finish(result).await;
+        }
+    }
+}
 
+impl Guard<'_> {
     pub fn link<'c>(&self, catalog: &'c Catalog) -> ApiResult<&'c Arc<Link>> {
         let link = find_link(catalog, self.address.0, self.address.1)?;
         self.api.caller.require_source(catalog, link)?;
@@ -196,7 +206,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Lifts the blocks if the request has failed, unless the operator has asked for them.
-    pub async fn finish(self, result: ApiResult<LinkOperationRow>) -> ApiResult<LinkOperationRow> {
+    async fn finish(self, result: ApiResult<LinkOperationRow>) -> ApiResult<LinkOperationRow> {
         let mut error = match result {
             Err(error) if !self.is_dry_run() => error,
             result => return result,
@@ -220,8 +230,7 @@ impl<'a> Guard<'a> {
         Err(error)
     }
 
-    /// Lifts the blocks of a command that has not started.
-    pub async fn cancel(self) -> ApiResult<LinkOperationRow> {
+    async fn cancel(self) -> ApiResult<LinkOperationRow> {
         let applied = self.api.catalog();
         let link = self.link(&applied.catalog)?;
         let blocker = Blocker::new(self.api, &applied.catalog, link, self.request.side);

@@ -5,7 +5,8 @@
 //!
 //! - `whole_link` fails back every topic of a link, and `revert` does the same in the original direction. Both get each
 //!   topic's outcome from `topics`.
-//! - `mirrors` fails back single mirrors, for [`reverse`] and for `restore`. `restore` also exports what it would delete.
+//! - `reversal` and `restore` fail back single mirrors, with the steps of `mirrors`. `restore` also exports what it would
+//!   delete.
 //! - `closing` decides how a topic is kept unchanged before its deletion. It gets a `block`, or must be `quiet`. `guard`
 //!   takes those steps between the plans of a whole link.
 //! - `way_back` says what the reverse link carries besides the mirrors, and what it leaves.
@@ -26,6 +27,7 @@ mod needs;
 mod quiet;
 pub(super) mod read;
 pub mod restore;
+mod reversal;
 pub mod reverse_link;
 mod reverse_syncs;
 pub mod revert;
@@ -37,40 +39,4 @@ pub(super) mod topics;
 mod way_back;
 pub mod whole_link;
 
-use api_model::AlterMirrors;
-
-use self::mirrors::{MirrorCommand, MirrorRequest};
-use super::topic_results::TopicOutcomes;
-use crate::api::Api;
-use crate::error::ApiResult;
-
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ReverseOptions<'a> {
-    /// Validates the request without changing anything.
-    pub validate_only: bool,
-    /// The name of the reverse link, if there are several.
-    pub back_link: Option<&'a str>,
-    /// Creates the new mirrors in the paused state.
-    pub is_paused: bool,
-    /// `Some(false)` leaves the source topics open during their promotion.
-    pub block_writes: Option<bool>,
-}
-
-/// Swaps the roles of the selected mirror topics and their source topics. A running mirror is promoted first.
-pub async fn reverse(
-    api: &Api,
-    cluster: &str,
-    link: &str,
-    selection: &AlterMirrors,
-    options: ReverseOptions<'_>,
-) -> ApiResult<TopicOutcomes> {
-    let ReverseOptions { validate_only, back_link, is_paused, block_writes } = options;
-    let command = MirrorCommand::Reverse { is_paused, block_writes };
-    mirrors::run(
-        api,
-        cluster,
-        link,
-        MirrorRequest { selection, back_link, validate_only, block_only: false, command },
-    )
-    .await
-}
+pub use self::reversal::{ReverseOptions, reverse};

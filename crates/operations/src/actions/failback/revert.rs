@@ -17,7 +17,7 @@ use settings::filters::Filters;
 
 use super::consent::Consent;
 use super::facts::{FailbackFacts, FailbackScope, WriteAccess};
-use super::guard::{Guard, GuardedRequest};
+use super::guard::{self, Guard, GuardedRequest};
 use super::whole_link::hand_over_plans;
 use super::{leftovers, read, topics};
 use crate::actions::link_operation::{self, Decision, describe, skipping};
@@ -44,22 +44,15 @@ pub fn start<'a>(
             side: Side::Destination,
             block_writes: None,
             block_only: body.block_only,
+            cancel: body.cancel,
             has_consent: body.discard || !body.counted_offsets.is_empty(),
             validate_only,
         };
-        let mut guard = Guard::new(api, cluster, name, request)?;
-        if body.cancel {
-            return guard.cancel().await;
-        }
-        loop {
-            if let Some(result) = Box::pin(attempt(api, &mut guard, &body)).await.transpose() {
-                return guard.finish(result).await;
-            }
-        }
+        let body = &body;
+        guard::run(api, (cluster, name), request, |guard| Box::pin(attempt(api, guard, body))).await
     })
 }
 
-/// Returns `None` if it has closed topics, which must then be planned again.
 async fn attempt(api: &Api, guard: &mut Guard<'_>, body: &RevertLink) -> ApiResult<Option<LinkOperationRow>> {
     let applied = api.catalog();
     let catalog = &applied.catalog;

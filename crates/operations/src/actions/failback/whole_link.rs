@@ -13,7 +13,7 @@ use settings::filters::Filters;
 
 use super::consent::Consent;
 use super::facts::{FailbackFacts, FailbackScope, WriteAccess};
-use super::guard::{Guard, GuardedRequest};
+use super::guard::{self, Guard, GuardedRequest};
 use super::{read, reverse_link, topics};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{Decision, describe, skipping};
@@ -40,22 +40,15 @@ pub fn start<'a>(
             side: Side::Source,
             block_writes: body.block_writes,
             block_only: body.block_only,
+            cancel: body.cancel,
             has_consent: body.discard || !body.counted_offsets.is_empty(),
             validate_only,
         };
-        let mut guard = Guard::new(api, cluster, name, request)?;
-        if body.cancel {
-            return guard.cancel().await;
-        }
-        loop {
-            if let Some(result) = Box::pin(attempt(api, &mut guard, &body, &revived)).await.transpose() {
-                return guard.finish(result).await;
-            }
-        }
+        let (body, revived) = (&body, &revived);
+        guard::run(api, (cluster, name), request, |guard| Box::pin(attempt(api, guard, body, revived))).await
     })
 }
 
-/// Returns `None` if it has closed topics, which must then be planned again.
 async fn attempt(
     api: &Api,
     guard: &mut Guard<'_>,

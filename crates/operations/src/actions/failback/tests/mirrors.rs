@@ -9,9 +9,20 @@ use catalog::MirrorStatus::Stopped;
 use super::Found::{Ahead, Busy, Equal};
 use super::*;
 use crate::actions::failback::consent::Consent;
-use crate::actions::failback::mirrors::{self, MirrorCommand, MirrorDecision};
+use crate::actions::failback::mirrors::MirrorDecision;
+use crate::actions::failback::restore::decide::Restore;
+use crate::actions::failback::reversal::Reversal;
 use crate::actions::fixture;
 use crate::error::ApiResult;
+
+enum MirrorCommand<'a> {
+    Reverse(Reversal),
+    Restore(Restore<'a>),
+}
+
+fn reversal(is_paused: bool) -> MirrorCommand<'static> {
+    MirrorCommand::Reverse(Reversal { is_paused, blocks: true })
+}
 
 /// Returns the command and the row of the stopped mirror `a`, whose restore keeps the offsets of `groups`.
 fn decide(command: &MirrorCommand<'_>, found: Found, groups: &[&str]) -> (ApiResult<Action>, AlterMirrorRow) {
@@ -24,8 +35,12 @@ fn decide(command: &MirrorCommand<'_>, found: Found, groups: &[&str]) -> (ApiRes
         plan.offsets.kept.extend(groups.iter().map(|group| (group.to_string(), Default::default())));
         plan.config_warnings.push("a config changes".into());
     }
-    let MirrorDecision { action, details, .. } =
-        mirrors::decide(&test.catalog, link, command, [("a".to_owned(), Ok(facts))].into()).remove(0);
+    let facts = [("a".to_owned(), Ok(facts))].into();
+    let mut decisions = match command {
+        MirrorCommand::Reverse(reversal) => reversal.decide(&test.catalog, link, facts),
+        MirrorCommand::Restore(restore) => restore.decide(&test.catalog, link, facts),
+    };
+    let MirrorDecision { action, details, .. } = decisions.remove(0);
     let mut row =
         AlterMirrorRow { error_code: action.as_ref().err().map(|error| error.code), ..Default::default() };
     details.add_to(&mut row);
@@ -33,12 +48,11 @@ fn decide(command: &MirrorCommand<'_>, found: Found, groups: &[&str]) -> (ApiRes
 }
 
 fn restore(previewed: &BTreeMap<String, Vec<i64>>, reports_partitions: bool) -> MirrorCommand<'_> {
-    MirrorCommand::Restore {
+    MirrorCommand::Restore(Restore {
         may_delete_history: false,
         consent: Consent::to_log_ends(previewed, previewed.is_empty()),
-        compare_logs: true,
         reports_partitions,
-    }
+    })
 }
 
 #[test]
@@ -75,7 +89,7 @@ fn a_restore_takes_the_newer_command_only_to_keep_offsets() {
 #[test]
 fn a_reversal_shows_its_new_mirror_and_no_deletion() {
     for is_paused in [false, true] {
-        let (action, row) = decide(&MirrorCommand::Reverse { is_paused, block_writes: None }, Equal, &[]);
+        let (action, row) = decide(&reversal(is_paused), Equal, &[]);
         assert!(
             matches!(&action, Ok(Action::Failback(command)) if command.is_paused == is_paused),
             "{action:?}"
@@ -84,7 +98,7 @@ fn a_reversal_shows_its_new_mirror_and_no_deletion() {
         assert_eq!(row.warnings, ["topic 'a': a config changes"]);
         assert_eq!((row.source_partitions, row.messages_truncated), (None, None));
     }
-    let (action, row) = decide(&MirrorCommand::Reverse { is_paused: false, block_writes: None }, Busy, &[]);
+    let (action, row) = decide(&reversal(false), Busy, &[]);
     assert!(action.unwrap_err().message.contains("is not quiet"));
     assert_eq!(row.reversed_mirror, None);
 }

@@ -1,68 +1,17 @@
-//! Fails back after a disaster.
-//!
-//! The former source topic has records that its mirror never received, so it is deleted and mirrored again.
-//! These divergent records can be exported first.
+//! Reads the records that a restore or a revert would delete, for their export.
 
 use actors::lifecycle::preflight::failback::divergent::{self, ExportedRecord, ExportedRecordPage};
 use actors::lifecycle::preflight::failback::{FailbackRoute, revert};
-use api_model::{AlterMirrors, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
+use api_model::{DivergentRecords, RecordHeader, RecordRow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use catalog::failback::FailbackMode;
 use catalog::{Catalog, Link};
 
-use super::consent::Consent;
-use super::mirrors::{self, MirrorCommand, MirrorRequest};
-use super::reverse_link;
-use crate::actions::topic_results::TopicOutcomes;
+use crate::actions::failback::reverse_link;
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
-
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RestoreOptions<'a> {
-    /// Validates the request without changing anything.
-    pub validate_only: bool,
-    /// The name of the reverse link, if there are several.
-    pub back_link: Option<&'a str>,
-    /// Reports how many offsets each partition loses.
-    pub reports_partitions: bool,
-}
-
-/// Deletes the source topics of stopped mirrors, and recreates them as mirror topics on the reverse link.
-pub async fn truncate_and_restore(
-    api: &Api,
-    cluster: &str,
-    link: &str,
-    body: RestoreMirrors,
-    options: RestoreOptions<'_>,
-) -> ApiResult<TopicOutcomes> {
-    let RestoreMirrors {
-        mirror_topic_names,
-        mirror_topic_name_pattern,
-        source_log_ends,
-        skip_comparison,
-        delete_skipped_history,
-        discard,
-        block_only,
-    } = body;
-    let RestoreOptions { validate_only, back_link, reports_partitions } = options;
-    let selection = &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern };
-    let consent = Consent::to_log_ends(&source_log_ends, discard || validate_only || block_only);
-    let command = MirrorCommand::Restore {
-        consent,
-        may_delete_history: delete_skipped_history || discard || validate_only || block_only,
-        compare_logs: !skip_comparison,
-        reports_partitions,
-    };
-    mirrors::run(
-        api,
-        cluster,
-        link,
-        MirrorRequest { selection, back_link, validate_only, block_only, command },
-    )
-    .await
-}
 
 /// Reads records from the source topic of a stopped mirror, starting at `offset`.
 pub async fn divergent_records(
