@@ -304,10 +304,20 @@ impl OperationPlan {
         ))
     }
 
-    /// Returns a warning if only the cluster that the operation overwrites has been written to.
+    /// Returns a warning if production may be in the cluster that the operation overwrites. A drill writes to both.
     fn doubt_of_direction(&self, link: &Link, source: &str) -> Option<String> {
         let Link { name, destination, .. } = link;
+        // A topic that is too busy to be counted has no entry in `written`.
+        let is_busy = self.doomed.values().any(Option::is_some);
         match (self.kind, self.written.source.is_empty(), self.written.destination.is_empty()) {
+            (OperationKind::Failback, ..) if is_busy => Some(format!(
+                "producers still write to '{source}'; if this was a drill or production has stayed there, run 'lockstep \
+                 link revert {name}' instead"
+            )),
+            (OperationKind::Failback, false, false) => Some(format!(
+                "'{source}' has new records too; if this was a drill or production has stayed there, run 'lockstep link \
+                 revert {name}' instead"
+            )),
             (OperationKind::Failback, false, true) => Some(format!(
                 "only '{source}' has new records; if production has stayed there, run 'lockstep link revert {name}' instead"
             )),

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use broker::{Acl, Caller, Fault};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{CreateAclsRequest, DeleteTopicsRequest, ProduceRequest, TopicName};
+use kafka_protocol::messages::{
+    CreateAclsRequest, DeleteTopicsRequest, ListOffsetsRequest, ProduceRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 use test_client::Connection;
@@ -182,6 +184,63 @@ async fn a_cancellation_or_a_refusal_lifts_the_block() {
         case.block().await;
         assert!(case.request("", outdated).await.expect_err("a refusal").contains("changed since"));
         assert!(case.produce().await, "{command:?} has left its block after the refusal");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_restore_leaves_the_block_of_a_running_export() {
+    let case = Case::new(Restore).await;
+    case.block().await;
+    assert!(case.request("", json!({})).await.expect_err("a refusal").contains("--export FILE"));
+    assert!(!case.produce().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_restore_leaves_the_block_of_the_first_one() {
+    let case = Case::new(Restore).await;
+    let delay = case.overwritten().interceptors().add(|_: &Caller, _: &DeleteTopicsRequest| Fault::Drop);
+    let request = async |after| {
+        sleep(after).await;
+        case.request("", json!({"discard": true})).await
+    };
+    // The second request is still waiting for the quiet time when the first one starts.
+    let (first, second) = tokio::join!(biased; request(Duration::ZERO), request(5 * SECOND));
+    assert!(first.is_ok() && second.is_err(), "{first:?} {second:?}");
+    request(SECOND).await.expect_err("a refusal");
+    sleep(5 * SECOND).await;
+    assert!(!case.produce().await, "the topic is open before its deletion");
+    case.overwritten().interceptors().remove(delay);
+    case.await_mirror().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_does_not_start_after_another_command_has_lifted_its_block() {
+    let case = Case::new(Restore).await;
+    let consent = case.consent(&case.block().await);
+    case.overwritten().interceptors().add(|_: &Caller, _: &ListOffsetsRequest| Fault::Delay(SECOND));
+    let cancellation = async {
+        sleep(SECOND / 2).await;
+        case.cancel().await;
+    };
+    let (result, ()) = tokio::join!(biased; case.request("", consent), cancellation);
+    assert!(result.expect_err("a refusal").contains("another command has lifted"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_failback_after_a_drill_names_the_revert() {
+    let case = Case::new(Failback).await;
+    case.move_clients();
+    let advice = "if this was a drill or production has stayed there, run 'lockstep link revert east-west'";
+    assert_mentions(&case.plan().await["warnings"], advice);
+    let load = async {
+        while case.produce().await {
+            sleep(SECOND / 10).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        plan = case.plan() => assert_mentions(&plan["warnings"], advice),
+        () = load => panic!("a dry run has refused a producer"),
     }
 }
 
