@@ -46,6 +46,10 @@ impl Poller {
         Self { started: Instant::now(), limit, poll_time: Duration::ZERO, is_in_outage: false }
     }
 
+    pub fn limit(&self) -> Duration {
+        self.limit
+    }
+
     /// Polls until the work has ended or the time limit has passed.
     pub fn follow(&mut self, work: &mut impl Awaited, bar: &mut ProgressBar) -> Result<(), Failure> {
         while !work.has_ended() && !self.remaining().is_zero() {

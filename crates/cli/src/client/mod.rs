@@ -11,7 +11,7 @@ mod paths;
 mod received;
 mod recovery;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::Once;
 use std::time::Duration;

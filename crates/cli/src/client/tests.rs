@@ -7,7 +7,7 @@ use super::paths::{Query, escaped};
 use super::*;
 
 /// Starts a fake node that returns this response to every request, and returns its address.
-fn node(status: &'static str, body: &'static str) -> String {
+pub fn node(status: &'static str, body: &'static str) -> String {
     node_with(vec![(status, body)])
 }
 

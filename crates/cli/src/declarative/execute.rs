@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_model::text::counted;
 use api_model::{
     AlterConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateCluster, CreateLink, CreateMirror,
     CreateMirrors, CreatedMirrorRow, UpdateCluster,
@@ -15,6 +16,7 @@ use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction,
 use crate::failure::Failure;
 use crate::mirror::stop::StartedStops;
 use crate::mirror::stop_wait::{self, Reporting};
+use crate::poll::Poller;
 use crate::{output, protection};
 
 const INVALID_FIELD: u32 = 40002;
@@ -108,20 +110,37 @@ fn send_mirror(
     row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
-/// Waits for the promotions and failovers among the started steps, and returns the errors.
+/// Waits at most `limit` for all these mirrors to stop, and returns the errors.
 pub fn wait_for_stops<'a>(
     client: &Client,
-    started: impl Iterator<Item = &'a Step>,
+    mirrors: impl Iterator<Item = &'a Object>,
     limit: Duration,
 ) -> Vec<String> {
     let mut by_link: BTreeMap<&LinkName, StartedStops> = BTreeMap::new();
-    for step in started.filter(|step| step.verb.is_stop()) {
-        if let Object::Mirror(link, topic) = &step.object {
+    for mirror in mirrors {
+        if let Object::Mirror(link, topic) = mirror {
             by_link.entry(link).or_default().insert(topic.clone(), None);
         }
     }
-    let wait = |(link, stops)| stop_wait::wait_for(client, link, &stops, limit, Reporting::default()).err();
-    by_link.into_iter().filter_map(wait).map(|failure| failure.message).collect()
+    let mut poller = Poller::start(limit);
+    let mut errors = Vec::new();
+    for (link, stops) in by_link {
+        output::print_message(&format!(
+            "Waiting for {} of {link} to stop.",
+            counted(stops.len(), "mirror topic")
+        ));
+        if let Err(failure) = stop_wait::wait_with(&mut poller, client, link, &stops, Reporting::default()) {
+            errors.push(format!("{link}: {}", failure.message));
+        }
+    }
+    if !errors.is_empty() && poller.remaining().is_zero() {
+        errors.push(
+            "repeat the command to keep waiting; to end a promotion that is not final, change the mirror's state in the file, \
+             and run 'lockstep mirror promote TOPIC --link LINK --cancel'"
+                .to_owned(),
+        );
+    }
+    errors
 }
 
 /// Creates mirrors of one link with one request. Returns `None` if each needs its own request, because one of

@@ -70,7 +70,7 @@ impl ApplyCommand {
         let wanted = self.read_files()?;
         let client = self.remote.client();
         let fleet = fleet::read(&client)?;
-        let Plan { steps, notes, problems, .. } = Plan::new(&wanted, &fleet, self.options);
+        let Plan { steps, notes, stopping, problems, .. } = Plan::new(&wanted, &fleet, self.options);
         if !problems.is_empty() {
             return Err(Failure::new(problems.join("\n")).hint("nothing was changed"));
         }
@@ -97,7 +97,8 @@ impl ApplyCommand {
         let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
         let started = steps.iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Outcome::Done);
         if let Some(limit) = self.wait.limit().filter(|_| !self.dry_run) {
-            errors.extend(execute::wait_for_stops(&client, started.map(|(step, _)| step), limit));
+            let stops = started.filter(|(step, _)| step.verb.is_stop()).map(|(step, _)| &step.object);
+            errors.extend(execute::wait_for_stops(&client, stops.chain(&stopping), limit));
         }
         for (step, outcome) in steps.iter().zip(outcomes) {
             let (result, error) = match outcome {

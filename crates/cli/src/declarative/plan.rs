@@ -39,6 +39,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The differences that stay.
     pub notes: Vec<String>,
+    /// The mirrors whose stop the files ask for, and that an earlier command has begun to stop.
+    pub stopping: Vec<Object>,
     /// The reasons why no step may be applied.
     pub problems: Vec<String>,
     options: Options,
@@ -271,9 +273,8 @@ impl Plan {
                     .push(format!("{object}: has been promoted or failed over, and is not started again"));
             }
             (Some(Promoted | FailedOver), Some(Promoted | FailedOver)) => {
-                return self
-                    .notes
-                    .push(format!("{object}: is still stopping; see 'lockstep mirror describe'"));
+                self.notes.push(format!("{object}: is still stopping; see 'lockstep mirror describe'"));
+                return self.stopping.push(object);
             }
             (Some(Stopped), Some(Promoted | FailedOver)) => {
                 return self.notes.push(format!("{object}: has already stopped"));

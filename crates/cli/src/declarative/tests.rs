@@ -1,17 +1,20 @@
 //! Tests of the planner, from the text of a file to the diff.
 
 use std::sync::{Barrier, Mutex};
+use std::time::{Duration, Instant};
 
+use api_model::MirrorRow;
 use settings::secrets::HIDDEN;
 
+use super::execute::wait_for_stops;
 use super::file::{Document, parse_yaml};
 use super::fleet::export;
 use super::model::State;
 use super::plan::{Options, Plan};
 use super::schedule::{self, Outcome};
-use super::step::Step;
+use super::step::{Object, Step};
 use super::wanted::Reader;
-use crate::client::{CONCURRENT_REQUESTS_MAX, LinkName};
+use crate::client::{CONCURRENT_REQUESTS_MAX, Client, LinkName};
 use crate::failure::Failure;
 
 const FILE: &str = "
@@ -174,6 +177,28 @@ fn only_the_state_stopped_may_name_an_unknown_mirror() {
         let exported = export(&stopping).to_yaml().expect("YAML");
         assert!(steps(&exported, &State::default(), PRUNE).is_ok(), "{exported}");
     }
+}
+
+#[test]
+fn a_repeated_file_waits_for_its_stops_and_all_links_share_the_time_limit() {
+    let waiting = fleet("- {topic: orders, state: promoted}");
+    let mut stopping = Plan::new(&state(&with_state("orders", "promoted")), &waiting, STOP).stopping;
+    assert_eq!(stopping.len(), 1);
+    let of_link = |name: u32| LinkName { name: name.to_string(), destination: "west".into() };
+    stopping.extend((0..9).map(|name| Object::Mirror(of_link(name), "orders".into())));
+    let row = MirrorRow {
+        mirror_status: "PENDING_STOPPED".into(),
+        waiting_for: Some("a quiet source".into()),
+        ..crate::tests::a_mirror()
+    };
+    let node = crate::client::tests::node("200 OK", serde_json::to_string(&row).expect("JSON").leak());
+    let (began, limit) = (Instant::now(), Duration::from_millis(500));
+    let errors = wait_for_stops(&Client::new(&[node]), stopping.iter(), limit);
+    assert!((limit..9 * limit).contains(&began.elapsed()), "{:?}", began.elapsed());
+    let (advice, links) = errors.split_last().expect("errors");
+    let names_wait =
+        |error: &String| error.contains("not STOPPED within 500ms") && error.contains("a quiet source");
+    assert!(links.len() == 10 && links.iter().all(names_wait) && advice.contains("--cancel"), "{errors:?}");
 }
 
 #[test]

@@ -45,13 +45,23 @@ pub fn wait_for(
     limit: Duration,
     reporting: Reporting,
 ) -> Result<usize, Failure> {
-    let mut poller = Poller::start(limit);
+    wait_with(&mut Poller::start(limit), client, link, started, reporting)
+}
+
+/// Works like [`wait_for`], within a time limit that the stops of several links share.
+pub fn wait_with(
+    poller: &mut Poller,
+    client: &Client,
+    link: &LinkName,
+    started: &StartedStops,
+    reporting: Reporting,
+) -> Result<usize, Failure> {
     let mut bar = ProgressBar::for_stop(reporting.is_verbose);
     let mut stops = AwaitedStops::new(client, link, started, reporting);
     poller.poll(&mut stops)?;
     poller.follow(&mut stops, &mut bar)?;
     stops.print_results();
-    stops.outcome(limit).map(|()| stops.writable)
+    stops.outcome(poller.limit()).map(|()| stops.writable)
 }
 
 struct AwaitedStops<'a> {
