@@ -83,7 +83,7 @@ const CHECKS: &[Check] = &[
     Check::Link(Span::Mirroring, |facts| all(link::sync_off(facts.link))),
     Check::Link(Span::Mirroring, |facts| all(applications::offsets_age(facts).1)),
     Check::Link(Span::Mirroring, |facts| all(link::not_checked(facts))),
-    Check::Running(|facts, mirror| mirror::of_running(facts.link, mirror, facts.snapshot)),
+    Check::Running(mirror::of_running),
     Check::Running(|facts, mirror| all(transactions::of_mirror(facts, mirror))),
     Check::Running(|facts, mirror| all(standbys::moved_clients(facts, mirror))),
     Check::Running(|facts, mirror| all(standbys::stayed_clients(facts, mirror))),

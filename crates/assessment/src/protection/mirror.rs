@@ -2,12 +2,14 @@
 
 use api_model::LeftOutConfig;
 use api_model::ProblemKind::{self, *};
+use catalog::hiding::Hiding;
 use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
 use catalog::stop::{RemarkSubject, Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
-use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
+use catalog::{Feature, Link, MirrorError, MirrorStatus, MirrorTopic};
 use data_path::config::topic::{is_compacted, overrides};
+use data_path::partition::readers::decide::accepts_fillers;
 use data_path::status::fillers::CURE;
 use settings::link_keys::GAP_FILL_CLEANER_SEGMENT_MS;
 use settings::start_offset::StartOffsetSpec;
@@ -22,7 +24,8 @@ use crate::wording::format_partition_list;
 const ACLS_STALE_FROM_MS: i64 = 300_000;
 
 /// Returns the risks of a mirror that has not stopped.
-pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot) -> Vec<Finding> {
+pub(super) fn of_running(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> {
+    let Facts { link, snapshot, .. } = facts;
     // The lag check records a divergence during a pause. A partition that runs again compares the logs itself.
     let mut found = recorded(mirror, |kind| kind != LogsDiverged || !link.is_mirroring(mirror));
     found.extend(missing_records(mirror));
@@ -49,6 +52,7 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
     }
     if !mirror.awaits_preparation()
         && mirror.partitions.iter().any(|p| p.prefix.is_some_and(|prefix| !prefix.settled))
+        && (mirror.history_skip.is_some() || may_have_prefix_fillers(facts, mirror))
     {
         let detail = if mirror.history_skip.is_some() {
             "consumers may read the former records of the emptied partitions until their deletion is durable"
@@ -73,6 +77,13 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
             .map(|config| Finding::new(RefusedConfig, config.message)),
     );
     found
+}
+
+/// A prefix gets only markers until its mirror asks to be hidden, unless the link or an older node does without that.
+fn may_have_prefix_fillers(facts: Facts<'_>, mirror: &MirrorTopic) -> bool {
+    mirror.hiding.as_ref().is_some_and(|hiding| *hiding != Hiding::Over)
+        || accepts_fillers(&facts.link.configs)
+        || !facts.catalog.supports(Feature::SafeDefaults)
 }
 
 pub(super) fn behind(facts: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {

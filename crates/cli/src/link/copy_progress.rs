@@ -39,7 +39,10 @@ impl CopyWait {
                         print_message(&format!("Link '{}': {}.", link.name, progress.summary));
                         return Ok(());
                     }
-                    ((progress.topics >= topics_min).then(|| share(progress)), progress.summary.clone())
+                    match progress.topics >= topics_min {
+                        true => (Some(share(progress)), caption(progress)),
+                        false => (None, progress.summary.clone()),
+                    }
                 }
                 // A restarting node returns soon, and the copy continues without it.
                 Err(why) if why.is_transient => (None, why.message),
@@ -79,8 +82,28 @@ fn share(progress: &CopyProgress) -> Share {
     Share { done: progress.percent.into(), total: 100 }
 }
 
+/// Returns the text after the bar. The percentage would otherwise read as the share of the copied topics.
+fn caption(progress: &CopyProgress) -> String {
+    match progress.topics_copied {
+        0 => progress.summary.clone(),
+        _ => format!("of the offsets in this copy; {}", progress.summary),
+    }
+}
+
 /// Returns the line of `link describe` while a copy runs.
 pub fn field(row: &LinkRow) -> Option<(&'static str, String)> {
     let progress = &row.copy_progress;
-    progress.running.then(|| ("Copy", format!("{} {}", share(progress).bar(), progress.summary)))
+    progress.running.then(|| ("Copy", format!("{} {}", share(progress).bar(), caption(progress))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_percentage_is_not_taken_for_the_share_of_the_topics() {
+        let summary = "12 of 13 topics copied".to_owned();
+        let progress = CopyProgress { topics: 13, topics_copied: 12, summary, ..CopyProgress::default() };
+        assert_eq!(caption(&progress), "of the offsets in this copy; 12 of 13 topics copied");
+    }
 }

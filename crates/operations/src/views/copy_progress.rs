@@ -35,7 +35,11 @@ pub(super) fn of(link: &Link, snapshot: &FleetSnapshot) -> CopyProgress {
     row.percent = if row.topics_copied == row.topics {
         100
     } else {
-        let of_measured = work.done as f64 / work.done.saturating_add(work.left()).max(1) as f64;
+        // Topics without any work only wait to become ACTIVE.
+        let of_measured = match work.left() {
+            0 => 1.0,
+            left => work.done as f64 / work.done.saturating_add(left) as f64,
+        };
         let measured = (row.topics - unmeasured) as f64 / row.topics as f64;
         ((of_measured * measured * 100.0) as u8).min(99)
     };

@@ -1,6 +1,7 @@
 //! Tests the loss and the progress of mirrors that end before their source's log start.
 
 use catalog::Prefix;
+use catalog::hiding::Hiding;
 
 use super::*;
 
@@ -41,6 +42,25 @@ fn an_unfilled_prefix_is_no_loss() {
 }
 
 #[test]
+fn a_prefix_of_markers_is_no_risk() {
+    let accepts = [("gap.fill.prefix", "record")];
+    for (configs, hiding, is_risk) in [
+        (&[][..], None, false),
+        (&[], Some(Hiding::Over), false),
+        (&[], Some(Hiding::Hidden), true),
+        (&[], Some(Hiding::Impossible("why".into())), true),
+        (&accepts, None, true),
+    ] {
+        let mut case = Case::new(&["a"], configs);
+        case.first().partitions[0].prefix = Some(Prefix { log_start: 5, settled: false });
+        case.first().hiding = hiding.clone();
+        let found = Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() }.of_link();
+        let has_risk = found.findings.iter().any(|finding| finding.kind == ProblemKind::FillersReadable);
+        assert_eq!(has_risk, is_risk, "{configs:?} {hiding:?}");
+    }
+}
+
+#[test]
 fn expired_offsets_are_counted_once() {
     let mut case = Case::new(&["a"], &[]);
     case.first().partitions[0].lost = Some(LostOffsets { count: 3_000_000, last: 3_000_009, at_ms: 1 });
@@ -72,5 +92,7 @@ fn a_topic_is_copied_only_once_it_is_measured_and_active() {
     case.report["copy"] = json!([1, 0, 0, 12_000, 0, 1, 3]);
     assert_eq!(shown(&case), "false 100% 2 of 2 topics copied");
     case.first().partitions[0].prefix = Some(Prefix { log_start: 10_000, settled: false });
+    assert_eq!(shown(&case), "true 99% 1 of 2 topics copied, waiting until all are ACTIVE");
+    case.report["copy"] = json!([1, 0, 0, 0, 0, 1, 3]);
     assert_eq!(shown(&case), "true 99% 1 of 2 topics copied, waiting until all are ACTIVE");
 }
