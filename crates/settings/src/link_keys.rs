@@ -103,14 +103,15 @@ declare_keys! {
         /// fillers of `gap.fill=cleaner`. A follower cleans them only after that roll.
         GAP_FILL_CLEANER_SEGMENT_MS = Key::integer("gap.fill.cleaner.segment.ms", 600_000, (1_000, i64::MAX)).live();
         /// The maximum number of offsets before a partition's first record that are filled with markers, for a
-        /// topic that is only compacted or to which a group at the destination subscribes. More offsets need
-        /// filler records, which are much faster and are deleted afterwards. `gap.fill=first-copy` also
-        /// counts markers as slow if the gaps of a partition's backlog have more offsets than this.
+        /// topic that is only compacted, has been open to consumers, or to which a group at the destination
+        /// subscribes. More offsets need filler records, which are much faster and are deleted afterwards.
+        /// `gap.fill=first-copy` also counts markers as slow if the gaps of a partition's backlog have more offsets
+        /// than this.
         GAP_FILL_MARKERS_MAX = Key::integer("gap.fill.markers.max", 1_000_000, (0, i64::MAX)).live();
         /// The way to fill the offsets before a partition's first record while a group at the destination
-        /// subscribes to the topic. `auto` writes markers up to `gap.fill.markers.max`, and otherwise holds the
-        /// partition. `record` accepts that the group receives empty records with the header `__lockstep.filler`.
-        /// It also accepts that the group receives the tombstones of `gap.fill=first-copy`.
+        /// subscribes to the topic, or once the topic has been open to consumers. `auto` writes markers up to
+        /// `gap.fill.markers.max`, and otherwise holds the partition. `record` accepts that consumers receive empty
+        /// records with the header `__lockstep.filler`, and the tombstones of `gap.fill=first-copy`.
         GAP_FILL_PREFIX = Key::one_of("gap.fill.prefix", &["auto", "record"]).live();
     }
 
