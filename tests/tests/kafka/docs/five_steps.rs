@@ -1,5 +1,5 @@
 //! Runs the README's path as written, through a failover and the way home. Lockstep is an ordinary SASL user, and has only
-//! the grants that the first `lockstep check` has printed.
+//! the grants that the first `lockstep check` has printed. [`bystanders`] use both clusters meanwhile.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,12 +19,14 @@ use tests::support::scenario::Scenario;
 use tests::verify::compare;
 use tests::wait_until;
 
+use super::bystanders;
 use super::walkthroughs::{path, run_commands, shell, tools};
 
 const LIMIT: Duration = Duration::from_secs(180);
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const PRODUCER_GRANT: &str = "ALLOW User:shop WRITE TOPIC LITERAL orders *";
+const BLOCK: &str = "DENY User:* WRITE TOPIC LITERAL sensors *";
 
 /// Returns the command lines of a section of the README, without their comments.
 fn commands<const N: usize>(heading: &str) -> Result<[String; N]> {
@@ -40,12 +42,7 @@ fn commands<const N: usize>(heading: &str) -> Result<[String; N]> {
 /// Starts a cluster, and writes the client files of Lockstep and of an administrator. The test's own clients use the
 /// listener without a login.
 fn start(name: &str, version: &str, work: &Path) -> Result<SecuredKafka> {
-    let config = KafkaConfig::single(name, work)
-        .version(version)
-        .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .property("listener.name.login.plain.sasl.jaas.config", &format!("{PLAIN} user_admin=\"admin\";"))
-        .property("super.users", "User:ANONYMOUS;User:admin");
-    let kafka = SecuredKafka::start_as(config)?;
+    let kafka = bystanders::start_cluster(KafkaConfig::single(name, work).version(version))?;
     for (suffix, mechanism, module, (user, password)) in
         [("", "SCRAM-SHA-512", SCRAM, SCRAM_USER), ("-admin", "PLAIN", PLAIN, ("admin", "admin"))]
     {
@@ -119,6 +116,7 @@ impl Walk<'_> {
         }
         groups::commit_offsets(&east, "billing", "orders", &[(0, 40)])?;
         acls::create(&east, &[PRODUCER_GRANT])?;
+        let reader = bystanders::start_early_reader(&self.east, &self.west)?;
 
         let [check, select, grant, server, apply] = commands("Protect a cluster")?;
         let wrong =
@@ -132,9 +130,9 @@ impl Walk<'_> {
         self.check(
             &check,
             &[
-                "'orders', 'payments'",
+                "'orders', 'payments', 'sensors'",
                 "at an assumed",
-                "B in 200 records",
+                "B in 210 records",
                 "none is missing",
                 "Nothing stands",
             ],
@@ -143,7 +141,9 @@ impl Walk<'_> {
         let node = Process::spawn("node", server, &self.work.join("node.log"))?;
         wait_until("the node runs", LIMIT, || self.run("lockstep status").map(drop))?;
         self.run(&apply)?;
-        self.wait_until_equal("east-west", &["orders", "payments"], 40)?;
+        self.wait_until_equal("east-west", &["orders", "payments", bystanders::TOPIC], 40)?;
+        reader.check()?;
+        bystanders::check_is_closed(&self.west)?;
         Ok(node)
     }
 
@@ -158,19 +158,28 @@ impl Walk<'_> {
             "the producer may not write in west"
         );
         create_topic(&west, "refunds", 1, &[])?;
-        let topics = ["orders", "payments", "refunds"];
+        let topics = ["orders", "payments", "refunds", bystanders::TOPIC];
         topics.iter().try_for_each(|topic| write_records(&west, topic, 0, 10, Batching::Large).map(drop))?;
         groups::commit_offsets(&west, "billing", "orders", &[(0, 105)])?;
 
         self.east.cluster.restart(1)?;
+        wait_until("east is blocked", LIMIT, || {
+            let found = acls::acls(&east)?;
+            ensure!(found.contains(BLOCK), "{found:?}");
+            Ok(())
+        })?;
+        bystanders::check_is_closed(&self.east)?;
         write_records(&east, "orders", 0, 3, Batching::Single)?;
         ensure!(
             self.run(&failback)?.contains("Exported 3 records"),
             "the diverged records were not exported"
         );
         self.wait_until_equal("east-west-back", &topics, 105)?;
+        bystanders::check_is_closed(&self.east)?;
 
+        let producer = bystanders::start_slow_producer(&self.west)?;
         self.run(&promote)?;
+        bystanders::check_has_arrived(producer, &self.east)?;
         topics.iter().try_for_each(|topic| write_records(&east, topic, 0, 10, Batching::Large).map(drop))?;
         groups::commit_offsets(&east, "billing", "orders", &[(0, 115)])?;
         self.wait_until_equal("east-west", &topics, 115)?;

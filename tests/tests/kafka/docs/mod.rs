@@ -1,5 +1,6 @@
 //! Tests that the demo and the documented walkthroughs work.
 
+mod bystanders;
 pub(crate) mod console;
 pub(crate) mod demo;
 mod five_steps;

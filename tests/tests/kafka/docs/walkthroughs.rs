@@ -1,4 +1,5 @@
-//! Runs the commands of each walkthrough in the docs exactly as written, and checks their output.
+//! Runs the commands of each walkthrough in the docs exactly as written, and checks their output. Every cluster
+//! has an authorizer, so no command needs an opt-out.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,11 +11,14 @@ use anyhow::{Context, Result, bail, ensure};
 use rand::seq::IndexedRandom;
 use test_registry::{Flavor, Registry, Server};
 use tests::kafka::artifacts::{Artifacts, KAFKA_DEFAULT};
-use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster, KafkaConfig};
+use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaConfig};
+use tests::kafka::secured::SecuredKafka;
 use tests::lockstep::node::{Node, find_binary};
 use tests::support::ports::PortLease;
 use tests::support::process::Process;
 use tests::support::scenario::{self, Scenario};
+
+use super::bystanders;
 
 /// The names of Kafka's scripts, with the Java class of each.
 const TOOLS: [(&str, &str); 7] = [
@@ -46,6 +50,8 @@ const WALKTHROUGHS: [(&str, &str); 15] = [
     ("waves", "../docs/migrate.md"),
 ];
 
+/// These walkthroughs promote all of east, so [`bystanders`] join them.
+const MIGRATIONS: [&str; 2] = ["migration", "waves"];
 /// The number of walkthroughs that the seed selects in a normal run.
 const SAMPLE_SIZE: usize = 2;
 /// The number of clusters in the environment variable `SITES`.
@@ -112,21 +118,13 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
     let parent = parent.join(name);
     fs::create_dir(&parent).context("make a directory")?;
     let text = read_walkthrough(name)?;
-    let start = |name: &str| {
-        let mut config = KafkaConfig::single(name, &parent).version(version);
-        if text.contains("kafka-acls.sh") {
-            config = config
-                .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-                .property("super.users", "User:ANONYMOUS");
-        }
-        KafkaCluster::start(config)
-    };
+    let start = |name: &str| bystanders::start_cluster(KafkaConfig::single(name, &parent).version(version));
     let needs = |variable: &str| text.contains(&format!("${variable}"));
     let mut east = needs("EAST").then(|| start("east")).transpose()?;
     let west = start("west")?;
     let south = needs("SOUTH").then(|| start("south")).transpose()?;
     let sites = if needs("SITES") { SITES } else { 0 };
-    let sites: Vec<KafkaCluster> =
+    let sites: Vec<SecuredKafka> =
         (1..=sites).map(|site| start(&format!("site-{site}"))).collect::<Result<_>>()?;
     let relay_port = PortLease::take()?;
     let relay_listen = relay_port.address().to_string();
@@ -135,15 +133,14 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
         node.set_flags(vec!["--relay-listen".to_owned(), relay_listen.clone()]);
     }
     node.start(&["--bootstrap"])?;
-    let bootstrap =
-        |cluster: &Option<KafkaCluster>| cluster.as_ref().map(KafkaCluster::bootstrap).unwrap_or_default();
+    let bootstrap = |kafka: &SecuredKafka| kafka.cluster.bootstrap();
     let east_registry = Server::start(Registry::new(Flavor::Confluent))?;
     let west_registry = Server::start(Registry::new(Flavor::Confluent))?;
     let environment: BTreeMap<&str, String> = BTreeMap::from([
-        ("EAST", bootstrap(&east)),
-        ("WEST", west.bootstrap()),
-        ("SOUTH", bootstrap(&south)),
-        ("SITES", sites.iter().map(KafkaCluster::bootstrap).collect::<Vec<_>>().join(" ")),
+        ("EAST", east.as_ref().map(bootstrap).unwrap_or_default()),
+        ("WEST", bootstrap(&west)),
+        ("SOUTH", south.as_ref().map(bootstrap).unwrap_or_default()),
+        ("SITES", sites.iter().map(bootstrap).collect::<Vec<_>>().join(" ")),
         ("RELAY_LISTEN", relay_listen),
         ("EAST_REGISTRY", east_registry.url()),
         ("WEST_REGISTRY", west_registry.url()),
@@ -157,13 +154,21 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
     let (mut printed, mut messages, mut started) = (String::new(), String::new(), Vec::new());
     let steps = steps(&text)?;
     ensure!(steps.iter().any(|step| matches!(step, Step::ExpectOutput(_))), "nothing is checked");
+    let source = east.as_ref().filter(|_| MIGRATIONS.contains(&name));
+    let mut reader = source.map(|east| bystanders::start_early_reader(east, &west)).transpose()?;
+    let producer = source.map(bystanders::start_slow_producer).transpose()?;
     for step in steps {
+        let promotes = matches!(&step, Step::Run(lines) if lines.contains("link promote"));
+        if let Some(reader) = reader.take_if(|_| promotes) {
+            reader.check()?;
+            bystanders::check_is_closed(&west)?;
+        }
         match step {
             Step::Run(lines) => (printed, messages) = run_commands(&lines, &work, &environment)?,
             Step::ExpectOutput(lines) => check_in_order(&printed, &lines)?,
             Step::ExpectMessages(lines) => check_in_order(&messages, &lines)?,
-            Step::StopEast => east.as_mut().context("there is no east")?.stop_broker(1)?,
-            Step::RestartEast => east.as_mut().context("there is no east")?.restart(1)?,
+            Step::StopEast => east.as_mut().context("there is no east")?.cluster.stop_broker(1)?,
+            Step::RestartEast => east.as_mut().context("there is no east")?.cluster.restart(1)?,
             Step::KillNode => node.kill9()?,
             Step::StartNode if node.data().exists() => node.start(&[])?,
             Step::StartNode => node.start(&["--bootstrap"])?,
@@ -178,6 +183,8 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
             }
         }
     }
+    ensure!(reader.is_none(), "the migration has promoted nothing");
+    producer.map_or(Ok(()), |producer| bystanders::check_has_arrived(producer, &west))?;
     drop(node);
     Ok(())
 }

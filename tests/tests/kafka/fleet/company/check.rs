@@ -94,6 +94,7 @@ impl Company {
             let findings = [vec![error.to_string()], self.standby_findings()?].concat();
             verdict(&findings, &self.protection()?)?;
         }
+        self.check_careless_clients()?;
         self.ledger.confirm();
         Ok(())
     }

@@ -54,8 +54,8 @@ impl Company {
             ensure!(is_refused && refusal.to_string().contains("transactional"), "{refusal:#}");
             return Ok(());
         }
+        self.active().grant(&[WRITE_BLOCK_GRANT])?;
         if returns {
-            self.active().grant(&[WRITE_BLOCK_GRANT])?;
             command += " --block-writes";
         }
         self.promote_wave(prefix, command)?;

@@ -16,6 +16,7 @@ use tests::wait_until;
 use super::clients::{self, Record, Writer};
 use super::ledger::Partition;
 use super::names::*;
+use super::read_only::STANDBY_GRANT;
 use super::script::{Authorizer, Role};
 use super::shop::Shop;
 use super::site::{Site, repeat_request};
@@ -33,7 +34,7 @@ impl Company {
         east.grant(&[&SOURCE_GRANTS[..], &LASTING_GRANTS, &EAST_GRANTS, &self.past.grants].concat())?;
         self.explanations.granted[EAST].extend(&self.past.grants);
         if self.past.authorizers[WEST] != Authorizer::WithoutAcls {
-            west.grant(&[&DESTINATION_GRANTS[..], &WEST_GRANTS].concat())?;
+            west.grant(&[&DESTINATION_GRANTS[..], &WEST_GRANTS, &[STANDBY_GRANT]].concat())?;
         }
         for (index, site) in self.sites.iter().enumerate() {
             let mut topics = if self.past.has_infrastructure { INFRASTRUCTURE.to_vec() } else { Vec::new() };

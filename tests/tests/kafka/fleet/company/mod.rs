@@ -6,6 +6,7 @@
 
 mod access;
 mod advice;
+pub mod careless;
 mod check;
 mod claim;
 pub mod clients;
@@ -33,12 +34,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tests::lockstep::fleet::Fleet;
+use tests::lockstep::opt_outs;
 use tests::support::scenario::{STEPS_VARIABLE, Scenario};
 
+use self::careless::EarlyReader;
 use self::clients::Record;
 use self::ledger::Ledger;
 use self::local::Explanations;
-use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, is_compacted};
+use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, ORDERS, SHOP, is_compacted};
 use self::script::{Generator, Past, Role, Step, Third, parse_numbers};
 use self::shop::Shop;
 use self::site::Site;
@@ -99,6 +102,8 @@ fn play_steps(scenario: &Scenario, past: Past, steps: &[Step]) -> Result<()> {
 
 pub struct Company {
     shop: Option<Shop>,
+    /// Each cluster has one from the start, so they also meet every restored topic.
+    early_readers: [EarlyReader; 2],
     pub fleet: Fleet,
     /// The fleet that was lost. It runs again, and must change nothing.
     old_fleet: Option<Fleet>,
@@ -112,7 +117,7 @@ pub struct Company {
     /// The clients have moved, and the former source does not follow yet.
     is_stopped: bool,
     is_paused: bool,
-    /// Whether the link to each cluster closes its mirrors.
+    /// Whether the link to each cluster is known to close its mirrors.
     is_read_only: [bool; 2],
     /// What the operator's last command has printed.
     last_output: String,
@@ -130,10 +135,14 @@ pub struct Company {
 impl Company {
     /// Starts the clusters, gives them their past, and protects east.
     pub fn start(scenario: &Scenario, past: Past, nodes: usize) -> Result<Self> {
+        // An open cluster has an authorizer too.
+        opt_outs::turn_off();
         let directory = scenario.directory();
         let sites = [Site::start(&past, EAST, directory)?, Site::start(&past, WEST, directory)?];
+        let [east, west] = sites.each_ref().map(|site| EarlyReader::start(site.user(SHOP), ORDERS));
         let mut company = Self {
             shop: None,
+            early_readers: [east?, west?],
             fleet: Fleet::bootstrap(directory, nodes, false)?,
             old_fleet: None,
             sites,
@@ -143,7 +152,7 @@ impl Company {
             active: 0,
             is_stopped: false,
             is_paused: false,
-            is_read_only: [false; 2],
+            is_read_only: [true; 2],
             last_output: String::new(),
             ledger: Ledger::default(),
             findings: Vec::new(),

@@ -10,10 +10,11 @@ use tests::kafka::cluster::KafkaCluster;
 
 use super::Company;
 use super::access::{Rights, accepts_login};
+use super::careless::ForgottenProducer;
 use super::check::{poll, verdict};
 use super::clients::{self, Record, View};
 use super::judge::{self, Occasion, messages};
-use super::names::{DESTINATION_GRANTS, WRITE_BLOCK_GRANT};
+use super::names::{DESTINATION_GRANTS, ORDERS, SHOP, WRITE_BLOCK_GRANT};
 use super::operator::{items, text};
 use super::script::{Outage, Role};
 
@@ -70,8 +71,8 @@ impl Company {
         self.set_paused(false)?;
         let rights = self.rights(self.active())?;
         let mut command = format!("link promote {}", self.link());
+        self.active().grant(&[WRITE_BLOCK_GRANT])?;
         if blocks_writes {
-            self.active().grant(&[WRITE_BLOCK_GRANT])?;
             command += " --block-writes";
         }
         if reverses {
@@ -82,7 +83,15 @@ impl Company {
         if reverses || !blocks_writes {
             self.stop_shop()?;
         }
+        // The producer would rightly fail a reversed mirror that the operator has left open.
+        let is_guarded = !reverses || self.is_read_only == [true; 2];
+        let name = format!("slow-{}", self.next_serial());
+        let forgotten = is_guarded.then(|| ForgottenProducer::start(self.active().user(SHOP), ORDERS, name));
+        let forgotten = forgotten.transpose()?;
         let (plan, result) = self.plan_and_operate(&mut command)?;
+        if let Some(forgotten) = forgotten {
+            self.ledger.add(forgotten.finish()?);
+        }
         self.stop_shop()?;
         let mut findings = self.access_findings(rights, &plan, Outage::None)?;
         findings.extend(self.move_clients(Occasion::Promotion)?);

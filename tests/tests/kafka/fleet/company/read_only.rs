@@ -1,4 +1,4 @@
-//! Makes the mirrors read-only, and fails back while forgotten producers write.
+//! Checks that the mirrors are closed, and fails back while forgotten producers write.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rdkafka::producer::{BaseRecord, Producer};
 
+use super::careless::{EarlyReader, check_stray_write_is_refused};
 use super::clients::Writer;
 use super::names::{LOCAL_USER, Name, ORDERS, SHOP, USERS};
 use super::{Company, LIMIT, access};
 
 /// No ACL sync withholds this grant, because it is made in the standby.
-const STANDBY_GRANT: Name = "ALLOW User:local WRITE TOPIC LITERAL shop.orders";
+pub const STANDBY_GRANT: Name = "ALLOW User:local WRITE TOPIC LITERAL shop.orders";
 /// The partitions of the forgotten producers. The first one leaves a transaction open.
 pub const FORGOTTEN: [(Name, usize); 2] = [("pay.ledger", 1), (ORDERS, 1)];
 const PAUSE: Duration = Duration::from_millis(100);
@@ -21,8 +22,24 @@ impl Company {
     pub fn set_read_only(&mut self, is_read_only: bool) -> Result<()> {
         // An open mirror with that grant would rightly not be PROTECTED.
         self.standby().set_grants(&[STANDBY_GRANT], is_read_only)?;
+        if is_read_only && self.is_read_only[1 - self.active] {
+            return Ok(());
+        }
         self.is_read_only[1 - self.active] = is_read_only;
+        // A new reverse link inherits the opt-out.
+        self.is_read_only[self.active] &= is_read_only;
         self.run(&format!("link update {} --config mirror.read.only={is_read_only}", self.link()))
+    }
+
+    /// The shop has its write grant in a former source, and the local user has one in west.
+    pub fn check_careless_clients(&self) -> Result<()> {
+        self.early_readers.iter().try_for_each(EarlyReader::check)?;
+        if self.is_read_only[1 - self.active] {
+            for user in [SHOP, LOCAL_USER] {
+                check_stray_write_is_refused(self.standby().user(user), ORDERS)?;
+            }
+        }
+        Ok(())
     }
 
     /// Reports the users who may write to a read-only mirror.

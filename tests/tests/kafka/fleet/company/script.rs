@@ -110,7 +110,9 @@ pub enum Step {
     /// Mirrors the archive again, with a retention that drops its old records.
     ShortenArchive,
     Failover(Outage),
+    /// A slow producer stays at the source meanwhile.
     Promote {
+        /// The block comes first, while the shop may still write. By default it comes last.
         blocks_writes: bool,
         reverses: bool,
     },
