@@ -8,13 +8,17 @@ use catalog::command::NewLink;
 use catalog::failback::FailbackMode;
 use catalog::link_operation::ReverseLink;
 use catalog::relays::write_refused;
-use catalog::{Action, Capability, Catalog, Cluster, Command, Link, LinkId, MirrorTopic};
+use catalog::{Action, Catalog, Cluster, Command, Link, LinkId, MirrorTopic};
+use kafka::api::acls::{self, AclQuery, ResourceType};
+use kafka::{Client, Error, ErrorCode};
 use settings::link_keys::{MIRROR_READ_ONLY, PROMOTION_BLOCK_WRITES};
+use tokio::time::timeout;
 
 use crate::actions::failback::reverse_syncs;
 use crate::actions::links;
 use crate::actions::recovery::records::Records;
 use crate::api::Api;
+use crate::api::preflight::CHECK_TIMEOUT;
 use crate::error::{ApiError, ApiResult};
 use crate::shell;
 
@@ -25,7 +29,10 @@ pub async fn choose(
     link: &Link,
     wanted: Option<&str>,
 ) -> ApiResult<ReverseLink> {
-    let back = choose_with(catalog, link, wanted, || links::new_link_id(api))?;
+    let mut back = choose_with(catalog, link, wanted, || links::new_link_id(api))?;
+    if let ReverseLink::New(new) = &mut back {
+        new.configs.extend(Box::pin(opt_outs(api, catalog, link)).await);
+    }
     if matches!(back, ReverseLink::New(_)) && wanted.is_none() && link.ownership.generation > 0 {
         Box::pin(check_recorded(api, catalog, link)).await?;
     }
@@ -113,22 +120,33 @@ pub fn choose_with(
                 destination: source.name.clone(),
                 source: Some(link.destination.clone()),
                 source_cluster_id: link.destination_cluster_id.clone(),
-                configs: reverse_syncs::configs(link).into_iter().chain(opt_outs(catalog, link)).collect(),
+                configs: reverse_syncs::configs(link),
             }))
         }
     }
 }
 
 /// Returns the safeguards that `link` does without, and that its reverse link could not have either.
-fn opt_outs(catalog: &Catalog, link: &Link) -> impl Iterator<Item = (String, String)> {
-    let keys =
-        [(MIRROR_READ_ONLY, &link.source_cluster_id), (PROMOTION_BLOCK_WRITES, &link.destination_cluster_id)];
-    let impossible = keys.into_iter().filter(|(key, cluster_id)| {
-        key.configured(&link.configs).is_some()
-            && !key.is_enabled(&link.configs)
-            && catalog.capabilities_of(cluster_id).lacks(Capability::Acls)
-    });
-    impossible.map(|(key, _)| (key.name.to_owned(), "false".to_owned()))
+async fn opt_outs(api: &Api, catalog: &Catalog, link: &Link) -> Vec<(String, String)> {
+    let Ok((source, destination)) = api.clients.both(catalog, link) else { return Vec::new() };
+    let mut configs = Vec::new();
+    for (key, cluster) in [(MIRROR_READ_ONLY, source), (PROMOTION_BLOCK_WRITES, destination)] {
+        let is_off = key.configured(&link.configs).is_some() && !key.is_enabled(&link.configs);
+        if is_off && timeout(CHECK_TIMEOUT, lacks_authorizer(&cluster)).await == Ok(true) {
+            configs.push((key.name.to_owned(), "false".to_owned()));
+        }
+    }
+    configs
+}
+
+/// Brokers without an authorizer still offer the requests for ACLs, so the cluster's capabilities do not tell.
+async fn lacks_authorizer(cluster: &Client) -> bool {
+    // The response has few ACLs, however many the cluster has.
+    let query = AclQuery { resource_type: Some(ResourceType::Cluster), ..AclQuery::default() };
+    let listed = async { acls::describe_matching(&cluster.any_broker().await?, &query).await }.await;
+    listed.is_err_and(|error| {
+        error.code() == Some(ErrorCode::SECURITY_DISABLED) || matches!(error, Error::Unsupported { .. })
+    })
 }
 
 /// Returns the only link that leads back, or else one with the configs of a new reverse link. `link` need not be in the
