@@ -77,7 +77,7 @@ fn wait_for_the_cleaner(scenario: &Scenario, version: &str, parent: &Path, clean
         fixture.wait_caught_up(topic)?;
         check_fillers_are_named(&fixture, topic)?;
         create_chained(&fixture, topic)?;
-        fixture.mirror("promote", topic, &["--yes"])?;
+        fixture.mirror("promote", topic, &["--yes", "--wait=false"])?;
     }
     check_waiting(&fixture, STALLED)?;
     start_cleaner(&mut fixture, cleaner)?;

@@ -241,7 +241,15 @@ impl Fixture {
         let manager = self.fleet.any()?.manager(self.clusters[direction.to].name(), direction.link)?;
         let victim =
             if self.rng.random_ratio(3, 4) { manager.clone() } else { self.fleet.other_than(&manager)? };
-        self.fleet.any()?.cli(&["mirror", order, topic, "--link", direction.link, "--yes"])?;
+        self.fleet.any()?.cli(&[
+            "mirror",
+            order,
+            topic,
+            "--link",
+            direction.link,
+            "--yes",
+            "--wait=false",
+        ])?;
         if stop == Stop::FailOver {
             self.kill_during_fence(direction, topic, &victim, &manager)?;
             // A failover does not wait for the source, whose producers keep writing.

@@ -66,10 +66,9 @@ impl Fixture {
         register(&self.node, &self.west)?;
         acls::create(&east, &[GRANT, WILDCARD])?;
         acls::create(&self.west.bootstrap(), &[LOCAL_WRITER])?;
-        for (link, topic, flags) in [
-            ("dr", "orders", "--all --config acl.sync.destination.closed=true"),
-            ("logs", "clicks", "--config recovery.record.enable=true"),
-        ] {
+        for (link, topic, flags) in
+            [("dr", "orders", "--all --config acl.sync.destination.closed=true"), ("logs", "clicks", "")]
+        {
             create_topic(&east, topic, 1, &[("message.timestamp.type", "LogAppendTime")])?;
             write_keyed(&east, topic, 0, 10)?;
             run(

@@ -199,7 +199,9 @@ fn restore(fixture: &mut LinkFixture) -> Result<()> {
     run(node, &hint.replace('\'', ""))?;
     let output =
         run(node, &format!("mirror truncate-and-restore orders --link {LINK} --discard --yes --wait=false"))?;
-    ensure!(!output.contains("warning"), "{output}");
+    // East has no authorizer.
+    let warnings = Vec::from_iter(output.lines().filter(|line| line.contains("warning")));
+    ensure!(matches!(warnings[..], [only] if only.contains("are not blocked")), "{output}");
     node.kill9()?;
     node.restart()?;
     wait_until("each group has its offset, and none is pending", LIMIT, || {

@@ -10,7 +10,7 @@ use tests::load::create_topic;
 use tests::support::scenario::Scenario;
 use tests::wait_until;
 
-use super::fixture::{FORWARD, Fixture, LIMIT, LOCKSTEP_ACLS, text};
+use super::fixture::{FORWARD, Fixture, LIMIT, LOCKSTEP_ACLS, text, wait_acls};
 
 const TOPICS: [&str; 3] = ["audit", "clicks", "orders"];
 /// The second user has the name of a certificate.
@@ -50,10 +50,17 @@ fn a_refused_client_lowers_the_protection_and_is_named_during_the_outage() {
         wait_level(&fixture, "PROTECTED", &[])?;
 
         let own_writer = ["ALLOW User:eve WRITE TOPIC PREFIXED or *"];
+        fixture.cli(&["link", "update", FORWARD.name, "--config", "mirror.read.only=false"])?;
         acls::create(&west, &own_writer)?;
         wait_level(&fixture, "PARTIAL", &["MIRROR_WRITABLE", "User:eve (WRITE on the topic prefix 'or')"])?;
-        acls::delete(&west, &own_writer)?;
+        fixture.cli(&["link", "update", FORWARD.name, "--delete-config", "mirror.read.only"])?;
+        wait_acls(
+            &fixture.west,
+            "DENY User:eve",
+            &["DENY User:eve WRITE TOPIC LITERAL orders *".into()].into(),
+        )?;
         wait_level(&fixture, "PROTECTED", &[])?;
+        acls::delete(&west, &own_writer)?;
 
         acls::create(&west, &DENIES)?;
         change_login(&west, "--delete-config", "SCRAM-SHA-512")?;

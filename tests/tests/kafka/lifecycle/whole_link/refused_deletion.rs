@@ -34,10 +34,7 @@ fn a_restore_whose_deletion_is_refused_names_the_setting_and_can_be_given_up() {
             write_keyed(east, "orders", 0, 3)?;
             commit_offsets(east, "app", "orders", &[(0, 102)])?;
 
-            run(
-                &node,
-                "link create back --source west --destination east --config recovery.record.enable=true",
-            )?;
+            run(&node, "link create back --source west --destination east")?;
             // The pause holds the deletion back until the broker has restarted.
             run(&node, "link pause back")?;
             run(&node, "mirror truncate-and-restore orders --link east-west --discard --yes --wait=false")?;
