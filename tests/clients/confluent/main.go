@@ -24,6 +24,7 @@ var steps = map[string]func(){
 	"provider-destroy": providerDestroy,
 	"command-line":     commandLine,
 	"fail-over":        failOver,
+	"lossy-restore":    lossyRestore,
 	"restore":          restore,
 	"source-down":      sourceDown,
 }

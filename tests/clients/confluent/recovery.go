@@ -2,7 +2,11 @@
 
 package main
 
-import rest "github.com/confluentinc/ccloud-sdk-go-v2/kafkarest/v3"
+import (
+	"strings"
+
+	rest "github.com/confluentinc/ccloud-sdk-go-v2/kafkarest/v3"
+)
 
 const recoveryLink = "recovery"
 
@@ -31,17 +35,29 @@ func failOver() {
 	west.waitStatus(recoveryLink, "ledger", "STOPPED", "ACTIVE", "PENDING_STOPPED")
 }
 
-// restore runs after the former source has got 5 more records, and the stopped mirror 20.
+func (c *cluster) truncateAndRestore(validateOnly string) object {
+	query := "?validate_only=" + validateOnly + "&include_partition_level_truncation_data=true"
+	return rows(c.call("POST", "/"+recoveryLink+"/mirrors:truncate-and-restore"+query, names("ledger")))[0]
+}
+
+// lossyRestore runs after the former source has got 5 more records, and the stopped mirror 20.
+func lossyRestore() {
+	east := connect("east", "")
+	result := east.truncateAndRestore("true")
+	equal("the result", []any{result["error_message"], result["messages_truncated"]}, []any{nil, 5.0})
+	cut := object{"partition_id": 0.0, "offset_truncated_to": 100.0, "messages_truncated": 5.0}
+	equal("the partitions", result["partition_level_truncation_data"].([]any), []any{cut})
+	equal("the number of lags", len(result["mirror_lags"].([]any)), 1)
+	refusal, _ := east.truncateAndRestore("false")["error_message"].(string)
+	equal("the loss is named in '"+refusal+"'", strings.Contains(refusal, "would delete 5 offsets"), true)
+}
+
+// restore runs after the owner of the former source has deleted its records.
 func restore() {
 	east := connect("east", "")
-	for _, validateOnly := range []string{"true", "false"} {
-		query := "?validate_only=" + validateOnly + "&include_partition_level_truncation_data=true"
-		result := rows(east.call("POST", "/"+recoveryLink+"/mirrors:truncate-and-restore"+query, names("ledger")))[0]
-		equal("the result", []any{result["error_message"], result["messages_truncated"]}, []any{nil, 5.0})
-		cut := object{"partition_id": 0.0, "offset_truncated_to": 100.0, "messages_truncated": 5.0}
-		equal("the partitions", result["partition_level_truncation_data"].([]any), []any{cut})
-		equal("the number of lags", len(result["mirror_lags"].([]any)), 1)
-	}
+	result := east.truncateAndRestore("false")
+	equal("the result", []any{result["error_message"], result["messages_truncated"]}, []any{nil, 0.0})
+	equal("the number of lags", len(result["mirror_lags"].([]any)), 1)
 	east.waitStatus(recoveryLink, "ledger", "ACTIVE")
 	waitUntil("the restored topic has caught up", func() bool {
 		lag := east.mirror(recoveryLink, "ledger").MirrorLags.Items[0]

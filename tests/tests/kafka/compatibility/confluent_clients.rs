@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tests::kafka::client::write_keyed;
+use tests::kafka::client::{delete_records, write_keyed};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::kfake::go;
 use tests::kafka::secured::{PLAIN_USER, SecuredKafka, jaas, quoted};
@@ -55,8 +55,9 @@ fn the_provider_the_command_line_and_the_sdk_work_unchanged() {
         fs::write(path("ca.pem"), secured.authority.pem())?;
         node.set_variable("SSL_CERT_FILE", &path("ca.pem"));
         node.start(&["--bootstrap", "--api-keys-file", &path("keys")])?;
+        let key_file = format!("file:{}", path("key"));
         for cluster in [east, &west] {
-            let (address, key) = (cluster.bootstrap(), format!("file:{}", path("key")));
+            let address = cluster.bootstrap();
             node.cli(&[
                 "cluster",
                 "create",
@@ -64,7 +65,7 @@ fn the_provider_the_command_line_and_the_sdk_work_unchanged() {
                 "--bootstrap-server",
                 &address,
                 "--api-key",
-                &key,
+                &key_file,
             ])?;
         }
 
@@ -93,8 +94,9 @@ fn the_provider_the_command_line_and_the_sdk_work_unchanged() {
 
         run("provider-apply")?;
         ensure!(compare_topics(east, &west, "orders")? == 100);
-        // The source has no authorizer.
-        node.set_link_configs("terraform", &[("promotion.block.writes", "false")])?;
+        // The source has no authorizer, and the provider does not know this key.
+        let opt_out = "--config=promotion.block.writes=false";
+        node.cli(&["link", "update", "terraform", opt_out, "--api-key", &key_file])?;
         run("provider-destroy")?;
         wait_until("only the mirror topics are deleted", DELETION_LIMIT, || {
             let mut reader = RawReader::new(&west.bootstrap())?;
@@ -108,6 +110,8 @@ fn the_provider_the_command_line_and_the_sdk_work_unchanged() {
         run("fail-over")?;
         write_keyed(&east.bootstrap(), "ledger", 0, 5)?;
         write_keyed(&west.bootstrap(), "ledger", 0, 20)?;
+        run("lossy-restore")?;
+        delete_records(&east.bootstrap(), "ledger", &[(0, 105)])?;
         run("restore")?;
         let side = |name, cluster: &KafkaCluster| Side {
             name,
