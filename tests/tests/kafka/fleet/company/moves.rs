@@ -200,7 +200,7 @@ impl Company {
         Ok((plan, self.operate(command)?))
     }
 
-    /// Starts an operation, and returns its result. `--wait` could exceed the harness's limit for a command.
+    /// Runs an operation, and returns its result.
     pub fn operate(&mut self, command: &str) -> Result<Value> {
         self.operate_on(&self.link_path(), command)
     }

@@ -36,7 +36,12 @@ fn plain_past(scenario: &Scenario, third: Third) -> Past {
 #[test]
 fn a_hub_keeps_its_sites_apart_through_reversed_waves_and_a_drill() {
     Scenario::share("company", |scenario| {
-        let steps = [Step::ReversedWave("pay."), Step::Drill { exports: true }];
+        let steps = [
+            Step::ReversedWave("pay."),
+            Step::Drill { exports: true },
+            Step::Check,
+            Step::Promote { blocks_writes: false, reverses: false },
+        ];
         play_steps(scenario, plain_past(scenario, Third::HubSite), &steps)
     });
 }
