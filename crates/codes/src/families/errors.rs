@@ -130,7 +130,7 @@ pub const API_ERRORS: Family = Family {
         Code {
             name: "403",
             meaning: "The API key lacks the role or the cluster, or the node does not trust the request's \
-                host or origin.",
+                host or origin. A node without keys admits only its own user and root.",
             consequence: "Nothing was changed.",
             fix: "Use a key with the access that the message names. For a host name, see the node setting \
                 allowed_hosts.",

@@ -100,20 +100,21 @@ pub struct Layer {
     /// refused. For values with commas, give the variable a JSON array [env: LOCKSTEP_OIDC_ROLES]
     #[arg(long, value_name = "CLAIM:VALUE=ROLE,…", value_delimiter = ',')]
     pub(super) oidc_roles: Option<Vec<String>>,
-    /// Host names, in addition to loopback, at which a browser may use the API, or whose pages may call it [env:
-    /// LOCKSTEP_ALLOWED_HOSTS]
+    /// Host names, in addition to loopback, at which a node without API keys may be called, or whose pages may call the
+    /// API [env: LOCKSTEP_ALLOWED_HOSTS]
     #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
     pub(super) allowed_hosts: Option<Vec<String>>,
-    /// File with the key that protects the fleet's key for stored secrets in the data directory [env:
-    /// LOCKSTEP_SECRET_KEY_FILE]
+    /// File with the key that protects the fleet's key for stored secrets in the data directory (default:
+    /// /etc/lockstep/secret-key, if it exists beside the configuration file) [env: LOCKSTEP_SECRET_KEY_FILE]
     #[arg(long, value_name = "FILE")]
     pub(super) secret_key_file: Option<PathBuf>,
     /// Absolute folders and `env:PREFIX` entries that cluster and link configs may read from, or `none`
-    /// (default: everything except the node's own files) [env: LOCKSTEP_SECRETS_ALLOW]
+    /// (default: `/etc/lockstep/secrets,env:KAFKA_` with API keys or sign-on, and otherwise everything except the
+    /// node's own files) [env: LOCKSTEP_SECRETS_ALLOW]
     #[arg(long, value_name = "ENTRY,…", value_delimiter = ',')]
     pub(super) secrets_allow: Option<Vec<String>>,
-    /// URL prefixes of the token endpoints that cluster and link configs may name, or `none` (default: every
-    /// endpoint) [env: LOCKSTEP_TOKEN_ENDPOINTS_ALLOW]
+    /// URL prefixes of the token endpoints that cluster and link configs may name, or `none` (default: `none` with API
+    /// keys or sign-on, and otherwise every endpoint) [env: LOCKSTEP_TOKEN_ENDPOINTS_ALLOW]
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     pub(super) token_endpoints_allow: Option<Vec<String>>,
     /// Allow --listen and --metrics-listen on a non-loopback address without TLS and API keys [env:

@@ -17,7 +17,7 @@ pub(crate) mod tests;
 mod values;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use data_path::pipeline::credit::CreditLimits;
@@ -84,16 +84,18 @@ pub struct Settings {
     pub api_keys_file: Option<PathBuf>,
     /// `None` means that the API accepts no tokens.
     pub oidc: Option<OidcSettings>,
-    /// The host names and origins that a browser may use, in addition to the node's own.
+    /// The host names and origins that a request may have, in addition to the node's own.
     pub allowed_hosts: Vec<String>,
     pub secret_key_file: Option<PathBuf>,
-    /// The absolute folders and `env:PREFIX` entries that references may name. `None` restricts nothing, and
+    /// The absolute folders and `env:PREFIX` entries that references may name. `None` selects the default, and
     /// an empty list allows nothing.
     pub secrets_allow: Option<Vec<String>>,
-    /// The URL prefixes of allowed token endpoints. `None` restricts nothing, and an empty list allows nothing.
+    /// The URL prefixes of allowed token endpoints. `None` selects the default, and an empty list allows nothing.
     pub token_endpoints_allow: Option<Vec<String>>,
     /// The configuration file, if the node has one.
     pub config_file: Option<PathBuf>,
+    /// The file that `LOCKSTEP_API_KEY` names. The node only keeps references away from it.
+    pub cli_key_file: Option<PathBuf>,
     pub insecure: bool,
     /// The limit for the record bytes in flight over all links.
     pub memory_bytes_max: usize,
@@ -179,7 +181,16 @@ impl ServerArgs {
             Some(path) => file::merge_under(above, path)?,
             None => above,
         };
-        Ok(Settings { until_stdin_ends: self.until_stdin_ends, config_file, ..merged.settings()? })
+        let settings = merged.settings()?;
+        let packaged_key =
+            || security::packaged_secret_key(config_file.as_deref(), Path::new(security::PACKAGE_FOLDER));
+        Ok(Settings {
+            until_stdin_ends: self.until_stdin_ends,
+            secret_key_file: settings.secret_key_file.clone().or_else(packaged_key),
+            cli_key_file: restrictions::cli_key_file(&variable),
+            config_file,
+            ..settings
+        })
     }
 }
 
@@ -221,6 +232,7 @@ impl Layer {
             secrets_allow: self.secrets_allow.map(security::allowed_entries),
             token_endpoints_allow: self.token_endpoints_allow.map(security::allowed_entries),
             config_file: None,
+            cli_key_file: None,
             insecure: self.insecure.unwrap_or_default(),
             memory_bytes_max: self.memory_max.unwrap_or(CreditLimits::default().node_bytes_max),
             log_format: self.log_format.unwrap_or_default(),

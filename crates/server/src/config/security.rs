@@ -8,6 +8,8 @@ use super::{ConfigError, Settings};
 
 /// The only entry of an allow-list that allows nothing.
 const NONE: &str = "none";
+/// The folder of the package's settings.
+pub(super) const PACKAGE_FOLDER: &str = "/etc/lockstep";
 
 /// The PEM files for the API's TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,7 @@ impl Settings {
             self.tls.as_ref().map(|tls| tls.key.as_path()),
             self.api_keys_file.as_deref(),
             self.secret_key_file.as_deref(),
+            self.cli_key_file.as_deref(),
         ];
         paths.into_iter().flatten().map(Path::to_owned).collect()
     }
@@ -41,6 +44,12 @@ impl Settings {
     /// Returns true if a request needs an API key or a token.
     pub fn identifies_callers(&self) -> bool {
         self.api_keys_file.is_some() || self.oidc.is_some()
+    }
+
+    /// Returns true if the API admits only the node's own user and root. On any other address than loopback, which
+    /// needs `--insecure`, a client's user cannot be known.
+    pub fn admits_only_own_user(&self) -> bool {
+        !self.identifies_callers() && !is_exposed(&self.listen)
     }
 
     /// Returns what anyone who reaches the API could do, and the flags that would prevent it. Returns `None`
@@ -62,7 +71,6 @@ impl Settings {
         let Some((risk, missing)) = self.missing_protection() else {
             return Ok(());
         };
-        let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
         if is_exposed(&self.listen) {
             return Err(ConfigError::Exposed { address: self.listen, risk, missing });
         }
@@ -71,6 +79,19 @@ impl Settings {
             None => Ok(()),
         }
     }
+}
+
+fn is_exposed(address: &SocketAddr) -> bool {
+    !address.ip().to_canonical().is_loopback()
+}
+
+/// Returns the package's key for stored secrets, if the node's configuration file is in the same `folder`.
+///
+/// An upgrade of the package can thus wrap the fleet's key without editing that file, which a site may overwrite.
+pub(super) fn packaged_secret_key(config_file: Option<&Path>, folder: &Path) -> Option<PathBuf> {
+    let key = folder.join("secret-key");
+    // A dangling link counts, so that a key on a missing mount stops the node.
+    (config_file?.parent()? == folder && key.symlink_metadata().is_ok()).then_some(key)
 }
 
 fn allows_nothing(list: &[String]) -> bool {

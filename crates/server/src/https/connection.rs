@@ -19,8 +19,8 @@ use tower::ServiceExt as _;
 
 use super::activity::Activity;
 use super::tracked::{TrackedBody, TrackedStream};
-use super::{Server, ServerTls};
-use crate::api::auth::Peer;
+use super::{Server, ServerTls, owner};
+use crate::api::auth::{Owner, Peer};
 use crate::api::extract::BODY_BYTES_MAX;
 use crate::metrics::table;
 
@@ -52,8 +52,15 @@ async fn converse(
 ) -> io::Result<()> {
     // This fails only if the client has already left, which the first read reports too.
     let _ = stream.set_nodelay(true);
+    let owner = match server.finds_owners {
+        true => Some(match owner::find(&stream).await {
+            Ok(user) => Owner::User(user),
+            Err(error) => Owner::Unknown(error.to_string().into()),
+        }),
+        false => None,
+    };
     let Some(tls) = &server.tls else {
-        serve_requests(server, stream, Peer { address, tls: false }, activity).await;
+        serve_requests(server, stream, Peer { address, tls: false, owner }, activity).await;
         return Ok(());
     };
     let secured = tokio::select! {
@@ -61,7 +68,7 @@ async fn converse(
         () = server.stopped() => None,
     };
     if let Some(stream) = secured {
-        serve_requests(server, stream, Peer { address, tls: true }, activity).await;
+        serve_requests(server, stream, Peer { address, tls: true, owner }, activity).await;
     }
     Ok(())
 }
@@ -118,11 +125,12 @@ where
     let stream = TokioIo::new(TrackedStream { stream, activity: activity.clone() });
     let router = server.router.clone();
     let activity = activity.clone();
+    let address = peer.address;
     let service = service_fn(move |request: Request<Incoming>| {
         let router = router.clone();
         let activity = activity.clone();
         let mut request = request.map(|body| Body::new(TrackedBody::request(body, activity.clone())));
-        request.extensions_mut().insert(peer);
+        request.extensions_mut().insert(peer.clone());
         async move {
             let Ok(response) = router.oneshot(request).await;
             Ok::<_, Infallible>(response.map(|body| Body::new(TrackedBody::response(body, activity))))
@@ -142,6 +150,6 @@ where
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(listener = server.name, peer = %peer.address, %error, "HTTP connection failed");
+        tracing::debug!(listener = server.name, peer = %address, %error, "HTTP connection failed");
     }
 }

@@ -4,10 +4,12 @@
 //!   client, so that stalled clients cannot lock out others.
 //! - `connection` serves one connection. `activity` records whether a connection waits for its client, and
 //!   `tracked` feeds that record from the stream and the bodies.
+//! - `owner` finds the user of a client on this machine.
 //! - `tls` holds the TLS configuration and reloads it.
 
 mod activity;
 mod connection;
+mod owner;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -93,6 +95,8 @@ pub struct Server {
     pub router: Router,
     pub tls: Option<ServerTls>,
     pub limits: Limits,
+    /// True if the router needs the owner of each client's socket.
+    pub finds_owners: bool,
     pub stopping: watch::Receiver<bool>,
 }
 

@@ -42,7 +42,9 @@ fn start(connections: usize, stall: Duration, tls: Option<ServerTls>) -> Running
     let address = listener.local_addr().unwrap();
     let (stop, stopping) = watch::channel(false);
     let limits = Limits { connections, handshake: stall, stall };
-    let task = tokio::spawn(Server { name: "api", router, tls, limits, stopping }.serve(listener));
+    let task = tokio::spawn(
+        Server { name: "api", router, tls, limits, finds_owners: false, stopping }.serve(listener),
+    );
     Running { address, stop, task }
 }
 

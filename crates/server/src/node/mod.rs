@@ -150,11 +150,13 @@ async fn node(
     };
     let router = api::router(api.clone(), access.clone(), exporter.clone());
     let tls = api_tls.clone();
-    let server = Server { name: "api", router, tls, limits: Limits::api(), stopping: stopping.clone() };
+    let (limits, finds_owners) = (Limits::api(), access.needs_owners());
+    let server = Server { name: "api", router, tls, limits, finds_owners, stopping: stopping.clone() };
     let mut servers = vec![serve("ApiListener", listener, server)];
     if let Some(listener) = probes {
         let router = api::probes(api, &access, exporter);
-        let server = Server { name: "metrics", router, tls: None, limits: Limits::probes(), stopping };
+        let limits = Limits::probes();
+        let server = Server { name: "metrics", router, tls: None, limits, finds_owners: false, stopping };
         servers.push(serve("MetricsListener", listener, server));
     }
     let tls_reload = api_tls.map(|tls| wiring.critical.spawn("ApiTlsReload", tls.follow_files()));
@@ -362,7 +364,9 @@ fn log_listening(settings: &Settings) {
     let tls = settings.tls.is_some();
     let keys = settings.api_keys_file.is_some();
     tracing::info!(address = %settings.listen, tls, keys, "API is listening");
-    if settings.insecure && !settings.identifies_callers() {
+    if settings.admits_only_own_user() {
+        tracing::info!("the API has no keys, so it admits only this user and root");
+    } else if !settings.identifies_callers() {
         tracing::warn!("running with --insecure: anyone who can reach the API address has full control");
     } else if settings.insecure && !tls {
         tracing::warn!("running with --insecure: API keys and secrets reach the API unencrypted");

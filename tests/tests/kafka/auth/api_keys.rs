@@ -1,10 +1,42 @@
-//! Tests `lockstep api-key` together with a running node that reads the file.
+//! Tests whom a running node admits without keys, and with the file that `lockstep api-key` writes.
 
 use std::fs;
 
 use anyhow::{Context, ensure};
+use rustix::process::{Uid, geteuid};
+use rustix::thread::set_thread_uid;
 use tests::lockstep::node::{Node, find_binary};
 use tests::support::scenario::Scenario;
+
+#[test]
+fn a_node_without_keys_refuses_other_users_and_foreign_hosts() {
+    Scenario::share("no-api-keys", |scenario| {
+        const NODES: &str = "/lockstep/v1/nodes";
+        const OTHER_USER: u32 = 12_345;
+        let mut node = Node::bootstrap("node-1", scenario.directory())?;
+        node.cli(&["node", "list"])?;
+        let foreign = ureq::get(node.url() + NODES).header("host", "page.example").call();
+        ensure!(matches!(foreign, Err(ureq::Error::StatusCode(403))), "{foreign:?}");
+
+        if geteuid().is_root() {
+            // A socket belongs to the user of the thread that opens it.
+            let as_other_user = || -> anyhow::Result<_> {
+                set_thread_uid(Uid::from_raw(OTHER_USER))?;
+                Ok([node.get(NODES)?, node.post("/lockstep/v1/secret-keys")?, node.get("/metrics")?])
+            };
+            let responses = std::thread::scope(|scope| scope.spawn(as_other_user).join());
+            let [read, change, metrics] = responses.ok().context("the thread has panicked")??;
+            for refused in [read, change] {
+                let names_user = refused.body.contains(&format!("comes from uid {OTHER_USER}"));
+                ensure!(refused.status == 403 && names_user, "{refused:?}");
+            }
+            ensure!(metrics.status == 200, "{metrics:?}");
+        } else {
+            scenario.note("NOT CHECKED: only root can send a request as another user");
+        }
+        node.sigterm()
+    });
+}
 
 #[test]
 fn keys_are_created_used_and_deleted_without_a_restart() {

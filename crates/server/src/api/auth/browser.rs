@@ -2,7 +2,7 @@
 //!
 //! A page can send a request to any address that the browser reaches. The `Origin` header reveals such a
 //! request. A page can also point its own host name at a node (DNS rebinding), and only the `Host` header
-//! reveals that. Requests from other programs are not checked, so they can use any host name.
+//! reveals that. No header proves that a request is not a browser's, so every request is checked.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,12 @@ use axum::http::{HeaderMap, Method};
 use operations::error::{ApiError, ApiResult};
 use runtime::address::host_of;
 
-/// The values of `Host` that a browser may send without an entry in `--allowed-hosts`.
+const FOREIGN_HOST: &str = "Host: this node has no API keys, so it refuses host names that it does not know; use \
+                            localhost in the URL, or add the URL's host to the node's --allowed-hosts";
+const FOREIGN_ORIGIN: &str = "Origin: the request comes from a web page that does not belong to this node; if you \
+                              trust the page, add its host name to the node's --allowed-hosts";
+
+/// The values of `Host` that a request may have without an entry in `--allowed-hosts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OwnHosts {
     /// `localhost` and the loopback addresses.
@@ -37,7 +42,7 @@ impl BrowserGuard {
         Self { own_hosts, allowed: allowed.iter().map(authority).collect() }
     }
 
-    /// Checks the `Host` and `Origin` of a browser's request.
+    /// Checks the `Host` and `Origin` of a request.
     ///
     /// `Origin` is also checked on a node with API keys, because a browser remembers Basic credentials and
     /// adds them to requests from other pages. The same holds for the cookie that a sign-on proxy turns into a token.
@@ -45,12 +50,10 @@ impl BrowserGuard {
         let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let origin = text("origin");
         let site = text("sec-fetch-site");
-        if origin.is_none() && site.is_none() && !text("user-agent").is_some_and(is_browser) {
-            return Ok(());
-        }
+        // A browser always sends `Host`, but the health checks of some load balancers do not.
         let host = text("host");
         if host.is_some_and(|host| !self.is_own(host) && !self.is_allowed(host)) {
-            return Err(foreign("Host"));
+            return Err(ApiError::forbidden(FOREIGN_HOST.to_owned()));
         }
         // This also reveals a page that has the node's host but another scheme.
         let is_cross_origin = matches!(site, Some("cross-site" | "same-site"));
@@ -62,7 +65,7 @@ impl BrowserGuard {
             // Following a link sends no `Origin`, and the linking page cannot read the response.
             None => !method.is_safe() && is_cross_origin,
         };
-        if is_foreign { Err(foreign("Origin")) } else { Ok(()) }
+        if is_foreign { Err(ApiError::forbidden(FOREIGN_ORIGIN.to_owned())) } else { Ok(()) }
     }
 
     fn is_own(&self, authority: &str) -> bool {
@@ -82,18 +85,4 @@ impl BrowserGuard {
             entry.eq_ignore_ascii_case(authority) || entry.trim_matches(['[', ']']).eq_ignore_ascii_case(host)
         })
     }
-}
-
-/// Returns true for a browser's `User-Agent`. PowerShell and many monitoring services also start theirs with
-/// `Mozilla/`.
-fn is_browser(user_agent: &str) -> bool {
-    let is_program = user_agent.contains("PowerShell/") || user_agent.contains("(compatible;");
-    user_agent.starts_with("Mozilla/") && !is_program
-}
-
-fn foreign(header: &str) -> ApiError {
-    ApiError::forbidden(format!(
-        "{header}: the request comes from a web page that does not belong to this node; if you trust the \
-         page, add its host name to the node's --allowed-hosts"
-    ))
 }

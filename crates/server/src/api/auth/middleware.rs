@@ -44,10 +44,10 @@ pub async fn authenticate(
     let (mut parts, body) = request.into_parts();
     let method = parts.method.clone();
     let uri = parts.uri.clone();
-    let peer = parts.extensions.get::<Peer>().copied();
+    let peer = parts.extensions.get::<Peer>().map(|peer| peer.address);
     let is_console = parts.headers.contains_key(CONSOLE_HEADER);
     let has_credentials = parts.headers.contains_key(header::AUTHORIZATION);
-    let caller = identify(&access, &parts, peer).await;
+    let caller = identify(&access, &parts).await;
     let (key, subject, mut response) = match caller {
         Ok(caller) => {
             let (key, subject) = (caller.name.clone(), caller.subject.clone());
@@ -61,7 +61,6 @@ pub async fn authenticate(
         table::API_REFUSED.series([reason]).increment(1);
         if !method.is_safe() {
             let path = uri.path().to_owned();
-            let peer = peer.map(|peer| peer.address);
             audit::record_refusal(&api, Refusal { key, subject, method, path, status, peer });
         }
     }
@@ -80,13 +79,13 @@ pub async fn authenticate(
     response
 }
 
-async fn identify(access: &AccessControl, parts: &Parts, peer: Option<Peer>) -> Result<Caller, Denial> {
+async fn identify(access: &AccessControl, parts: &Parts) -> Result<Caller, Denial> {
     access.browser.check(&parts.method, &parts.headers)?;
     let path = parts.extensions.get::<MatchedPath>();
     if path.and_then(|path| permissions::of(&parts.method, path.as_str())) == Some(Permission::Public) {
         return Ok(Caller::anonymous());
     }
-    access.identify(&parts.headers, peer).await
+    access.identify(&parts.headers, parts.extensions.get()).await
 }
 
 /// Checks the route's permission. This layer covers only the routes that exist.

@@ -7,6 +7,7 @@
 //! - `credentials` parses the `Authorization` header, and `rate_limit` counts wrong credentials.
 //! - `oidc` checks the tokens of single sign-on.
 //! - `browser` refuses requests that a foreign web page sends through the user's browser.
+//! - `local_user` decides whom a node without keys admits.
 //! - `permissions` is the table. [`Caller`] has the checks that need a request's body or the catalog.
 //! - `middleware` contains the two layers.
 
@@ -14,6 +15,7 @@ mod browser;
 mod credentials;
 pub mod key_file;
 mod key_store;
+mod local_user;
 pub(super) mod middleware;
 mod oidc;
 pub(crate) mod permissions;
@@ -32,6 +34,7 @@ use tokio::time::Instant;
 use self::browser::{BrowserGuard, OwnHosts};
 use self::credentials::Credentials;
 use self::key_store::KeyStore;
+pub use self::local_user::Owner;
 use self::oidc::Oidc;
 use self::rate_limit::FailureLimiter;
 use crate::config::Settings;
@@ -43,10 +46,12 @@ use crate::config::Settings;
 const LIMITED_DELAY: Duration = Duration::from_millis(250);
 
 /// The other end of a request's connection. The listener adds it to the request's extensions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub address: SocketAddr,
     pub tls: bool,
+    /// `None` if the listener has not looked the owner up.
+    pub owner: Option<Owner>,
 }
 
 /// The refusal of a request before its route is considered.
@@ -63,21 +68,24 @@ impl From<ApiError> for Denial {
     }
 }
 
-/// A node's API keys, its issuer of tokens and its rules for browsers. Without keys and an issuer, every caller is an
-/// admin. It is cheap to clone.
+/// A node's API keys, its issuer of tokens and its rules for browsers. Without keys and an issuer, every admitted
+/// caller is an admin. It is cheap to clone.
 #[derive(Clone)]
 pub struct AccessControl {
     keys: Option<KeyStore>,
     oidc: Option<Arc<Oidc>>,
+    /// The node's own user, if only that user and root are admitted.
+    only_user: Option<u32>,
     browser: Arc<BrowserGuard>,
     failures: Arc<Mutex<FailureLimiter>>,
 }
 
 impl AccessControl {
-    /// Returns the access control of a node that listens on loopback and has no API keys.
+    /// Returns an access control that admits every caller at every host name. It is for simulated connections, which
+    /// have no socket and so no owner.
     pub fn open() -> Self {
-        let browser = Arc::new(BrowserGuard::new(OwnHosts::Loopback, &[]));
-        Self { keys: None, oidc: None, browser, failures: Arc::default() }
+        let browser = Arc::new(BrowserGuard::new(OwnHosts::Any, &[]));
+        Self { keys: None, oidc: None, only_user: None, browser, failures: Arc::default() }
     }
 
     /// Returns the access control that the settings describe.
@@ -99,7 +107,13 @@ impl AccessControl {
         };
         middleware::register_metrics();
         let browser = Arc::new(BrowserGuard::new(own_hosts, &settings.allowed_hosts));
-        Ok(Self { keys, oidc, browser, failures: Arc::default() })
+        let only_user = settings.admits_only_own_user().then(|| rustix::process::geteuid().as_raw());
+        Ok(Self { keys, oidc, only_user, browser, failures: Arc::default() })
+    }
+
+    /// Returns true if a request is refused unless its [`Peer`] has an owner.
+    pub fn needs_owners(&self) -> bool {
+        self.only_user.is_some()
     }
 
     /// Returns the task that fetches the issuer's keys, if the node has an issuer. Tokens work only while it runs.
@@ -109,17 +123,22 @@ impl AccessControl {
 
     /// Returns the access control for a listener that has only public routes, and so never checks a key.
     pub(super) fn without_keys(&self) -> Self {
-        Self { keys: None, oidc: None, ..self.clone() }
+        Self { keys: None, oidc: None, only_user: None, ..self.clone() }
     }
 
     /// Returns the caller that the request's credentials identify.
     ///
     /// # Errors
     /// Returns 401 for missing or wrong credentials, and 429 for wrong credentials above the rate limit. A token has
-    /// the further errors of [`Oidc::identify`].
-    async fn identify(&self, headers: &HeaderMap, peer: Option<Peer>) -> Result<Caller, Denial> {
+    /// the further errors of [`Oidc::identify`]. A node without keys returns 403 for another user of the machine.
+    async fn identify(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Caller, Denial> {
         let needed = match (&self.keys, &self.oidc) {
-            (None, None) => return Ok(Caller::unrestricted()),
+            (None, None) => {
+                if let Some(own_user) = self.only_user {
+                    local_user::admit(own_user, peer.and_then(|peer| peer.owner.as_ref()))?;
+                }
+                return Ok(Caller::unrestricted());
+            }
             (Some(_), None) => "an API key; send NAME:SECRET with Basic or Bearer authentication",
             (Some(_), Some(_)) => "an API key or a token; send either with Bearer authentication",
             (None, Some(_)) => "a token of the identity provider; send it with Bearer authentication",

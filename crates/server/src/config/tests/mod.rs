@@ -122,6 +122,19 @@ fn own_paths_are_the_private_files_of_the_node() {
 }
 
 #[test]
+fn the_key_of_the_package_applies_only_beside_the_configuration_file() {
+    let folder = tempfile::tempdir().expect("directory");
+    let (folder, key) = (folder.path(), folder.path().join("secret-key"));
+    let found = |config: Option<&str>| {
+        security::packaged_secret_key(config.map(|name| folder.join(name)).as_deref(), folder)
+    };
+    assert_eq!(found(Some("lockstep.toml")), None);
+    std::fs::write(&key, "").expect("file");
+    assert_eq!(found(Some("lockstep.toml")), Some(key));
+    assert_eq!((found(Some("other/lockstep.toml")), found(None)), (None, None));
+}
+
+#[test]
 fn allow_lists_are_unset_empty_or_valid() {
     let of = |line: &str| settings(&["--data-dir", "d"], &[], Some(line)).map(|found| found.secrets_allow);
     assert_eq!(of("secrets_allow = ''"), Ok(None));

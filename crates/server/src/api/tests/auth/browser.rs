@@ -1,19 +1,19 @@
-//! Tests that a foreign web page cannot use the API through a browser, and that other programs are not
-//! affected.
+//! Tests that a foreign web page cannot use the API through a browser.
 
 use axum::body::Body;
 
 use super::super::TestNode;
-use super::{KeyedNode, key, request};
+use super::{KeyedNode, key, own_user, owned_by, request};
+use crate::api::auth::Owner;
 
 const READ: &str = "GET /lockstep/v1/session";
 const CHANGE: &str = "POST /lockstep/v1/nodes/missing:drain";
 const FIREFOX: (&str, &str) = ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0");
-const POWERSHELL: (&str, &str) = ("user-agent", "Mozilla/5.0 (Windows NT 10.0; en-US) PowerShell/7.5.0");
 const CURL: (&str, &str) = ("user-agent", "curl/8.5.0");
 
 async fn is_refused(node: &TestNode, route: &str, host: &str, name: &str, value: &str) -> bool {
-    let request = request(route).header("host", host).header(name, value);
+    let request =
+        owned_by(request(route), Some(Owner::User(own_user()))).header("host", host).header(name, value);
     let request = request.header("authorization", format!("Bearer {}", key("admin").1));
     let status = node.send(request.body(Body::empty())).await.status;
     assert!([200, 403, 404].contains(&status), "{status}");
@@ -21,11 +21,15 @@ async fn is_refused(node: &TestNode, route: &str, host: &str, name: &str, value:
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_browser_needs_a_local_host_and_the_same_origin() {
-    let node = TestNode::start().await;
+async fn every_request_needs_a_local_host_and_the_same_origin() {
+    let mut node = TestNode::start().await;
+    node.use_flags(&[]);
     for (route, host, (name, value), expected) in [
-        (CHANGE, "node.example:7780", CURL, false),
-        (CHANGE, "node.example:7780", POWERSHELL, false),
+        (CHANGE, "localhost:7780", CURL, false),
+        (READ, "[::ffff:127.0.0.1]:7780", CURL, false),
+        (READ, "node.example:7780", CURL, true),
+        (CHANGE, "node.example:7780", CURL, true),
+        ("GET /metrics", "node.example", CURL, true),
         (READ, "127.0.0.1:7780", FIREFOX, false),
         (READ, "LOCALHOST", FIREFOX, false),
         (READ, "[::1]:7780", FIREFOX, false),
@@ -56,7 +60,8 @@ async fn allowed_hosts_and_insecure_admit_more_hosts() {
     for (host, (name, value), expected) in [
         ("192.0.2.1:7780", FIREFOX, false),
         ("Proxy.example:7780", FIREFOX, false),
-        ("node.example", CURL, false),
+        ("proxy.example", CURL, false),
+        ("node.example", CURL, true),
         ("localhost:7780", ("origin", "https://proxy.example"), false),
         ("localhost:7780", ("origin", "https://tool.example:8443"), false),
         ("localhost:7780", ("origin", "https://tool.example:9443"), true),

@@ -206,7 +206,7 @@ async fn a_limited_key_learns_of_another_standby_without_its_names() {
         assert_south_is_hidden(&node, route, "OTHER_STANDBY_AHEAD").await;
     }
 
-    node.node.use_flags(&[]);
+    node.node.use_flags(&["--insecure", "--listen", "0.0.0.0:7780"]);
     operate(&node.node, "east-south", "failover", json!({})).await;
     let node = KeyedNode::new(node.node);
     for route in [&row, &plan, &doctor, &format!("GET {MIRRORS}/orders")] {

@@ -6,6 +6,7 @@ mod cluster_limits;
 mod confluent;
 mod console;
 mod credentials;
+mod local_users;
 mod providers;
 mod roles;
 mod source_limits;
@@ -24,7 +25,7 @@ use tempfile::TempDir;
 
 use super::{Reply, TestNode};
 use crate::api::auth::key_file::ApiKey;
-use crate::api::auth::{AccessControl, Peer};
+use crate::api::auth::{AccessControl, Owner, Peer};
 use crate::api::router;
 use crate::metrics::Exporter;
 
@@ -103,7 +104,16 @@ fn with_wrong_key(request: Builder) -> Builder {
 
 /// Makes the request come from the address 127.0.0.`host`.
 fn from_host(request: Builder, host: u8) -> Builder {
-    request.extension(Peer { address: SocketAddr::from(([127, 0, 0, host], 1000)), tls: false })
+    request.extension(Peer { address: SocketAddr::from(([127, 0, 0, host], 1000)), tls: false, owner: None })
+}
+
+fn own_user() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
+/// Makes the request come from a socket with this owner.
+fn owned_by(request: Builder, owner: Option<Owner>) -> Builder {
+    request.extension(Peer { address: SocketAddr::from(([127, 0, 0, 1], 1000)), tls: false, owner })
 }
 
 /// Returns a list of config entries.
