@@ -1,5 +1,5 @@
 # A trial setup for one machine: two single-broker Kafka clusters and three Lockstep nodes. Create the join
-# secret, the certificate and the API keys first, as described in ../README.md.
+# secret, the wrapping key, the certificate and the API keys first, as described in ../README.md.
 
 x-kafka: &kafka
   image: apache/kafka:4.1.1
@@ -36,7 +36,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  secrets: [join-token, health-key]
+  secrets: [join-token, secret-key, health-key]
   healthcheck:
     test: ["CMD", "/usr/bin/lockstep", "status", "--api-key", "file:/run/secrets/health-key"]
     interval: 10s
@@ -53,6 +53,7 @@ x-settings: &settings
   LOCKSTEP_PEER_LISTEN: 0.0.0.0:7781
   LOCKSTEP_METRICS_LISTEN: 0.0.0.0:7782
   LOCKSTEP_JOIN_TOKEN_FILE: /run/secrets/join-token
+  LOCKSTEP_SECRET_KEY_FILE: /run/secrets/secret-key
   # Mount the files for `file:` references in this folder.
   LOCKSTEP_SECRETS_ALLOW: /etc/lockstep/secrets
   LOCKSTEP_TOKEN_ENDPOINTS_ALLOW: none
@@ -123,5 +124,7 @@ volumes:
 secrets:
   join-token:
     file: ./secrets/join-token
+  secret-key:
+    file: ./secrets/secret-key
   health-key:
     file: ./secrets/health-key

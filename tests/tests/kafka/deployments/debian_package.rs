@@ -12,6 +12,8 @@ const GUIDE: &str = "docs/deploy.md";
 const SETTINGS: &str = "/etc/lockstep/lockstep.toml";
 /// Its input is closed, so any question of dpkg makes this command fail.
 const INSTALL: &str = "apt-get install --yes /shared/current.deb";
+/// The clusters have no passwords, so the fleet would have no key without this command.
+const CREATE_FLEET_KEY: &str = "secret-key rotate --yes";
 
 #[test]
 #[ignore = "needs root and the package in LOCKSTEP_PACKAGE"]
@@ -24,8 +26,10 @@ fn three_new_machines_form_one_fleet_and_survive_restarts() {
         }
         create_secrets(machines)?;
         check_that_a_new_node_needs_a_choice(first)?;
-        second.run(&documented("docs/security.md", "/etc/lockstep/secret-key")?)?;
-        second.edit("s/^# secret_key_file/secret_key_file/")?;
+        let key = second.wrapping_key()?;
+        ensure!(key != first.wrapping_key()?, "two machines have the same wrapping key");
+        second.run(&documented("docs/security.md", "install -m 0640 -g lockstep /dev/stdin")?)?;
+        ensure!(second.wrapping_key()? == key, "the manual's command has replaced the key");
         for machine in machines {
             machine.edit("s/^# bootstrap/bootstrap/")?;
             // The first two starts must return although their peers are not running.
@@ -37,6 +41,8 @@ fn three_new_machines_form_one_fleet_and_survive_restarts() {
             "{warnings}"
         );
         let clusters = start_mirroring(scenario, first, 3)?;
+        first.cli(CREATE_FLEET_KEY)?;
+        machines.iter().try_for_each(|machine| machine.check_fleet_key(true))?;
 
         first.run("systemctl restart lockstep")?;
         first.wait_for_fleet(3, 0)?;
@@ -70,8 +76,10 @@ fn an_upgrade_keeps_the_settings() {
         create_secrets(machines)?;
         machines.iter().try_for_each(Machine::enable)?;
         let clusters = start_mirroring(scenario, first, 0)?;
+        first.cli(CREATE_FLEET_KEY)?;
 
         for machine in machines {
+            machine.check_fleet_key(false)?;
             machine.run(&format!("cp {SETTINGS} /root/before.toml"))?;
             let printed = machine.run(INSTALL)?;
             ensure!(printed.contains("still runs the previous binary"), "{printed}");
@@ -81,15 +89,18 @@ fn an_upgrade_keeps_the_settings() {
                 "dpkg --search /usr/lib/systemd/system/lockstep.service && systemctl restart lockstep",
             )?;
             machine.wait_for_fleet(machine.number, 0)?;
+            machine.check_fleet_key(true)?;
             clusters.check_mirroring(&format!("after the upgrade of machine {}", machine.number))?;
         }
         second.reboot()?;
         second.wait_for_fleet(3, 0)?;
 
+        let key = third.wrapping_key()?;
         third.run(&format!(
             "apt-get purge --yes lockstep && test ! -e {SETTINGS} && ! systemctl is-active lockstep"
         ))?;
         third.run(INSTALL)?;
+        ensure!(third.wrapping_key()? == key, "the data directory has lost its wrapping key");
         // The new file advertises the address of the first machine.
         third.check_refused_start("is the address of the running node 'lockstep-1'")?;
         third.set_address()?;
@@ -197,6 +208,18 @@ impl Machine<'_> {
             Ok(())
         })?;
         self.run("systemctl stop lockstep").map(drop)
+    }
+
+    /// Returns the generated key, which only root and the node may read.
+    fn wrapping_key(&self) -> Result<String> {
+        self.run(
+            "cd /etc/lockstep; [[ $(stat -c %U:%G:%a secret-key) == root:lockstep:640 ]]; cat secret-key",
+        )
+    }
+
+    fn check_fleet_key(&self, is_wrapped: bool) -> Result<()> {
+        let check = format!(r#"grep '"wrapped": {is_wrapped}' /var/lib/lockstep/secret-keys.json"#);
+        eventually("the fleet's key is stored as expected", || self.run(&check)).map(drop)
     }
 
     fn journal(&self, priority: &str) -> Result<String> {

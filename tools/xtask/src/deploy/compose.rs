@@ -176,8 +176,9 @@ fn node_rules(
         findings.expect(!joined.contains(&reached_as(name).as_str()), "joins itself");
     }
     findings.merge("API", api_rules(node, document));
-    let has_token = has_secret(node, document, set("JOIN_TOKEN_FILE"));
-    findings.expect(has_token, "isn't given the secret that it is told to read");
+    for file in ["JOIN_TOKEN_FILE", "SECRET_KEY_FILE"].map(set) {
+        findings.expect(has_secret(node, document, file), format!("isn't given the secret {file}"));
+    }
 
     let hardened =
         node.get("read_only") == Some(&Value::Bool(true)) && list(node, "/cap_drop") == [json!("ALL")];

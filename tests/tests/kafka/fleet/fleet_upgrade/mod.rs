@@ -7,6 +7,7 @@ mod rolling;
 mod secured_link;
 mod stopped;
 mod whole_link;
+mod wrapped_keys;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
