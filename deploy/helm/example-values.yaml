@@ -1,5 +1,5 @@
-# Values for a fleet whose API is on the pod network, with TLS and API keys. Create the two Secrets first, as
-# described in docs/deploy.md. lockstep/values.yaml describes all settings.
+# Values for a fleet whose API is on the pod network, with your own certificate and API keys. Create the two Secrets
+# first, as described in README.md. lockstep/values.yaml describes all settings.
 
 api:
   tlsSecret: lockstep-api-tls

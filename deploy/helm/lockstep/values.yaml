@@ -32,15 +32,15 @@ listenAddress: 0.0.0.0
 clusterDomain: cluster.local
 
 api:
-  # Set both Secrets, as ../example-values.yaml does. Without them the API has no TLS and no keys, so anyone
-  # who reaches it has full control. The nodes use a changed Secret without a restart.
+  # The API always has TLS and keys. By default, the chart generates a self-signed certificate and an admin's key. Name
+  # both Secrets if manifests are rendered without cluster access. The nodes use a changed Secret without a restart.
   # The name of a Secret with the API's certificate chain in `tls.crt` and its private key in `tls.key`.
   tlsSecret: ""
   # The name of a Secret with the file from `lockstep api-key create` in `keys`.
   keysSecret: ""
   # Requires a client certificate from an authority in `ca.crt` of `tlsSecret`, in addition to a key.
   requireClientCertificate: false
-  # Single sign-on beside the keys (docs/security.md). Set all three values, and the two Secrets.
+  # Single sign-on beside the keys (docs/security.md). Set all three values.
   oidc:
     issuer: ""
     # One audience, or a list of them.
@@ -51,11 +51,12 @@ api:
   # put it on the pod network behind a Service.
   expose: false
   # The clients that may reach an exposed API, as the `from` list of a NetworkPolicy. An empty list allows
-  # everyone, and needs the two Secrets. The list has no effect unless the network plugin enforces policies.
+  # everyone who has a key. The list has no effect unless the network plugin enforces policies.
   allowFrom: []
 
 metrics:
-  # The clients that may read /metrics, as the `from` list of a NetworkPolicy. An empty list allows everyone.
+  # The clients that may read /metrics, as the `from` list of a NetworkPolicy. An empty list allows the pods of the
+  # release's namespace. The metrics need no key, and name every topic.
   allowFrom: []
 
 relay:
@@ -83,14 +84,14 @@ logFormat: json
 # The Secrets for `file:` references in cluster configs. Each key of the Secret NAME is mounted in every pod
 # as /etc/lockstep/secrets/NAME/KEY. Each new connection reads the file again.
 credentials: []
-# The folders and `env:PREFIX` entries that references may read, or [none]. An empty list selects the default.
-# With `api.keysSecret`, the default is /etc/lockstep/secrets and /etc/ssl/certs. Without keys, references may
-# read everything except the node's own files.
+# The folders and `env:PREFIX` entries that references may read, or [none]. An empty list selects
+# /etc/lockstep/secrets and /etc/ssl/certs.
 secretsAllow: []
 # The URL prefixes of the token endpoints that cluster and link configs may name. An empty list allows none.
 tokenEndpointsAllow: []
 # The name of a Secret with the output of `openssl rand -base64 32` in `secret-key`. This key protects stored
-# secrets in a copy of a pod's volume.
+# secrets in a copy of a pod's volume. By default, the chart generates one, which even outlives the release. Set this if
+# manifests are rendered without cluster access.
 secretKeySecret: ""
 # The name of a ConfigMap with `krb5.conf`, for clusters that use Kerberos. List the keytabs' Secrets in `credentials`.
 kerberosConfigMap: ""
@@ -109,9 +110,10 @@ apply:
   confirm: false
   # Replaces the secrets that the fleet already stores.
   updateSecrets: false
-  # The name of a Secret with an API key in `key`. Creating a cluster needs the role admin.
+  # The name of a Secret with an API key in `key`. Creating a cluster needs the role admin. The default is the generated
+  # key.
   keySecret: ""
-  # The name of a Secret with the API's authority in `ca.crt`. The default suits a self-signed `api.tlsSecret`.
+  # The name of a Secret with the API's authority in `ca.crt`. The default suits a self-signed certificate.
   caSecret: ""
   # The name of a Secret with `tls.crt` and `tls.key`, for `api.requireClientCertificate`.
   clientCertificateSecret: ""
@@ -119,7 +121,7 @@ apply:
   url: ""
   # The variables for `from_env` in the file.
   extraEnv: []
-  # The time limit for all attempts together.
+  # The time limit for all attempts together, including the wait for promotions.
   deadlineSeconds: 900
   resources:
     requests:

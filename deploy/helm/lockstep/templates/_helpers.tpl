@@ -29,24 +29,30 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ include "lockstep.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{- /*
-Yields "true" if the API has TLS and keys, and nothing otherwise. Only the values decide, so that an upgrade
-never changes how existing clients connect. With --reuse-values, these values can be missing.
-*/ -}}
-{{- define "lockstep.protected" -}}
-{{- $api := .Values.api -}}
-{{- if ne (empty $api.tlsSecret) (empty $api.keysSecret) -}}
-{{- fail "api.tlsSecret and api.keysSecret must be set together: see deploy/helm/README.md" -}}
+{{- /* These three yield the name of a Secret, which generated.yaml provides unless a value names it. */ -}}
+{{- define "lockstep.tlsSecret" -}}
+{{ .Values.api.tlsSecret | default (printf "%s-generated-tls" (include "lockstep.fullname" .)) }}
+{{- end }}
+
+{{- define "lockstep.keysSecret" -}}
+{{ .Values.api.keysSecret | default (printf "%s-generated-api-key" (include "lockstep.fullname" .)) }}
+{{- end }}
+
+{{- define "lockstep.secretKeySecret" -}}
+{{ .Values.secretKeySecret | default (printf "%s-generated-secret-key" (include "lockstep.fullname" .)) }}
+{{- end }}
+
+{{- /* Refuses Secrets that do not fit together. With --reuse-values, these values can be missing. */ -}}
+{{- define "lockstep.checkSecrets" -}}
+{{- if and .Values.api.requireClientCertificate (not .Values.api.tlsSecret) -}}
+{{- fail "api.requireClientCertificate needs api.tlsSecret, with the clients' authority in ca.crt" -}}
 {{- end -}}
-{{- if and $api.requireClientCertificate (not $api.tlsSecret) -}}
-{{- fail "api.requireClientCertificate needs api.tlsSecret and api.keysSecret" -}}
-{{- end -}}
-{{- range compact (list $api.tlsSecret $api.keysSecret .Values.secretKeySecret (.Values.apply).keySecret (.Values.apply).clientCertificateSecret) -}}
+{{- $own := list (include "lockstep.tlsSecret" .) (include "lockstep.keysSecret" .) (include "lockstep.secretKeySecret" .) -}}
+{{- range concat $own (list (.Values.apply).keySecret (.Values.apply).clientCertificateSecret) | compact -}}
 {{- if has . ($.Values.credentials | default list) -}}
 {{- fail (printf "credentials must not list %s, because a cluster config could then read the node's own keys" .) -}}
 {{- end -}}
 {{- end -}}
-{{- if $api.tlsSecret }}true{{ end -}}
 {{- end }}
 
 {{- /* Yields "true" if the nodes accept relays, and nothing otherwise. With --reuse-values, `relay` can be missing. */ -}}

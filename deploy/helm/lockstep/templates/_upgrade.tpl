@@ -18,6 +18,36 @@ still on, and no pod is ready.
 {{- list .Chart.Version .Chart.AppVersion .Values.fleet.joinToken $values | toJson | sha256sum -}}
 {{- end }}
 
+{{- /* Refuses an upgrade after which the nodes could not unwrap the fleet's key on their volumes. */ -}}
+{{- define "lockstep.checkSecretKey" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lockstep.fullname" .) -}}
+{{- $after := include "lockstep.secretKeySecret" . -}}
+{{- range ((($set.spec).template).spec).volumes -}}
+{{- if eq .name "store-key" -}}
+{{- $before := .secret.secretName -}}
+{{- $old := get ((lookup "v1" "Secret" $.Release.Namespace $before).data | default dict) "secret-key" | b64dec -}}
+{{- $new := get ((lookup "v1" "Secret" $.Release.Namespace $after).data | default dict) "secret-key" | b64dec -}}
+{{- if and (not $old) (not $.Values.secretKeySecret) -}}
+{{- fail (printf "the Secret %s is missing, and a generated key would not unwrap the stored secrets: restore that Secret, or name a copy in secretKeySecret" $before) -}}
+{{- end -}}
+{{- /* The first line that is not a comment wraps. */ -}}
+{{- $wraps := regexFind "(?m)^[ \\t]*[^#\\s].*" $old | trim -}}
+{{- if and (ne $wraps "none") (not (contains $wraps $new)) -}}
+{{- fail (printf "secretKeySecret: the Secret %s lacks the key that wraps the stored secrets: set secretKeySecret=%s, or name a Secret that has that one's key as a further line" $after $before) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* Refuses the upgrade that first limits references, if the values add variables or files that they may read. */ -}}
+{{- define "lockstep.checkReferences" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lockstep.fullname" .) -}}
+{{- $isUnlimited := and $set (not (toJson $set.spec | contains "LOCKSTEP_SECRETS_ALLOW")) -}}
+{{- if and $isUnlimited (not .Values.secretsAllow) (or .Values.extraEnv .Values.extraEnvFrom .Values.extraVolumeMounts) -}}
+{{- fail "secretsAllow: this upgrade limits references, which could stop links that read extraEnv, extraEnvFrom or extraVolumeMounts: set secretsAllow to /etc/lockstep/secrets and each further folder and env:PREFIX that your configs use" -}}
+{{- end -}}
+{{- end }}
+
 {{- /* Refuses an upgrade that Kubernetes would reject halfway, or that could stop a majority of the voters. */ -}}
 {{- define "lockstep.checkUpgrade" -}}
 {{- $name := include "lockstep.fullname" . -}}

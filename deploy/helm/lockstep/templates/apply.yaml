@@ -1,12 +1,11 @@
 {{- if (.Values.apply).file }}
 {{- $apply := .Values.apply }}
 {{- $fullname := include "lockstep.fullname" . }}
-{{- $protected := include "lockstep.protected" . }}
 {{- if not .Values.api.expose }}
 {{- fail "apply.file needs api.expose, because the Job calls the API from a pod of its own" }}
 {{- end }}
-{{- if ne (empty $protected) (empty $apply.keySecret) }}
-{{- fail "with apply.file, apply.keySecret and api.keysSecret must be set together" }}
+{{- if and .Values.api.keysSecret (not $apply.keySecret) }}
+{{- fail "with apply.file, api.keysSecret needs apply.keySecret, the name of a Secret with one of those keys" }}
 {{- end }}
 {{- if and .Values.api.requireClientCertificate (not $apply.clientCertificateSecret) }}
 {{- fail "with apply.file, api.requireClientCertificate needs apply.clientCertificateSecret" }}
@@ -37,6 +36,7 @@ metadata:
 spec:
   # The nodes may still be starting. Kubernetes waits 10 s before the first retry, and then doubles the wait.
   backoffLimit: 6
+  # `apply` waits for its promotions, which do not end while a producer keeps writing.
   activeDeadlineSeconds: {{ $apply.deadlineSeconds | default 900 | int }}
   # Exit code 2 means an invalid file or a missing confirmation, which no retry fixes.
   podFailurePolicy:
@@ -68,12 +68,10 @@ spec:
           args:
             - apply
             - --file=/etc/lockstep/apply/links.yaml
-            {{- $url := printf "%s://%s.%s.svc:7780" (empty $protected | ternary "http" "https") $fullname .Release.Namespace }}
+            {{- $url := printf "https://%s.%s.svc:7780" $fullname .Release.Namespace }}
             - {{ printf "--url=%s" ($apply.url | default $url) | quote }}
-            {{- if $protected }}
             - --api-key=file:/etc/lockstep/apply/key
             - --ca-file=/etc/lockstep/apply/ca.crt
-            {{- end }}
             {{- if $apply.clientCertificateSecret }}
             - --client-cert=/etc/lockstep/apply/client.crt
             - --client-key=/etc/lockstep/apply/client.key
@@ -110,14 +108,12 @@ spec:
             sources:
               - secret:
                   name: {{ $fullname }}-apply-file
-              {{- if $protected }}
               - secret:
-                  name: {{ $apply.keySecret | quote }}
+                  name: {{ $apply.keySecret | default (include "lockstep.keysSecret" .) | quote }}
                   items: [{key: key, path: key}]
               - secret:
-                  name: {{ $apply.caSecret | default .Values.api.tlsSecret | quote }}
+                  name: {{ $apply.caSecret | default (include "lockstep.tlsSecret" .) | quote }}
                   items: [{key: {{ empty $apply.caSecret | ternary "tls.crt" "ca.crt" }}, path: ca.crt}]
-              {{- end }}
               {{- with $apply.clientCertificateSecret }}
               - secret:
                   name: {{ . | quote }}

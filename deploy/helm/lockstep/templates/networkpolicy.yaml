@@ -1,8 +1,3 @@
-{{- if and .Values.api.expose (not (include "lockstep.protected" .)) }}
-{{- if not (and .Values.api.allowFrom .Values.networkPolicy.enabled) }}
-{{- fail "api.expose needs api.tlsSecret and api.keysSecret, or else api.allowFrom and networkPolicy.enabled: without keys, anyone who reaches the API has full control" }}
-{{- end }}
-{{- end }}
 {{- if and .Values.api.expose .Values.api.allowFrom (not .Values.networkPolicy.enabled) }}
 {{- fail "api.allowFrom has no effect without networkPolicy.enabled" }}
 {{- end }}
@@ -28,10 +23,8 @@ spec:
               {{- include "lockstep.selector" . | nindent 14 }}
     - ports:
         - port: metrics
-      {{- with .Values.metrics.allowFrom }}
       from:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- .Values.metrics.allowFrom | default (list (dict "podSelector" dict)) | toYaml | nindent 8 }}
     {{- if include "lockstep.acceptsRelays" . }}
     - ports:
         - port: relay

@@ -1,10 +1,8 @@
 {{- include "lockstep.checkUpgrade" . -}}
-{{- $protected := include "lockstep.protected" . -}}
+{{- include "lockstep.checkSecretKey" . -}}
+{{- include "lockstep.checkReferences" . -}}
+{{- include "lockstep.checkSecrets" . -}}
 {{- $acceptsRelays := include "lockstep.acceptsRelays" . -}}
-{{- $secretsAllow := .Values.secretsAllow -}}
-{{- if and $protected (not $secretsAllow) -}}
-{{- $secretsAllow = list "/etc/lockstep/secrets" "/etc/ssl/certs" -}}
-{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -93,7 +91,6 @@ spec:
               value: {{ printf "%s:7781" .Values.listenAddress | quote }}
             - name: LOCKSTEP_METRICS_LISTEN
               value: {{ printf "%s:7782" .Values.listenAddress | quote }}
-            {{- if $protected }}
             - name: LOCKSTEP_TLS_CERT
               value: /run/secrets/api-tls/tls.crt
             - name: LOCKSTEP_TLS_KEY
@@ -104,15 +101,21 @@ spec:
             {{- end }}
             - name: LOCKSTEP_API_KEYS_FILE
               value: /run/secrets/api-keys/keys
-            {{- else }}
-            # Without TLS and keys, the non-loopback metrics address requires this setting.
-            - name: LOCKSTEP_INSECURE
-              value: "true"
+            {{- /* The CLI reads the next three variables under `kubectl exec`. */}}
+            {{- if not .Values.api.tlsSecret }}
+            - name: LOCKSTEP_URL
+              value: https://localhost:7780
+            - name: LOCKSTEP_CA_FILE
+              value: /run/secrets/api-tls/tls.crt
+            {{- end }}
+            {{- if not .Values.api.keysSecret }}
+            - name: LOCKSTEP_API_KEY
+              value: file:/run/secrets/api-keys/key
             {{- end }}
             {{- $oidc := .Values.api.oidc | default dict }}
             {{- if or $oidc.issuer $oidc.audience $oidc.roles }}
-            {{- if not (and $oidc.issuer $oidc.audience $oidc.roles $protected) }}
-            {{- fail "api.oidc needs issuer, audience and roles, and also api.tlsSecret and api.keysSecret" }}
+            {{- if not (and $oidc.issuer $oidc.audience $oidc.roles) }}
+            {{- fail "api.oidc needs issuer, audience and roles" }}
             {{- end }}
             - name: LOCKSTEP_OIDC_ISSUER
               value: {{ $oidc.issuer | quote }}
@@ -121,16 +124,12 @@ spec:
             - name: LOCKSTEP_OIDC_ROLES
               value: {{ ternary (toJson $oidc.roles) (join "," $oidc.roles) (contains "," (join "" $oidc.roles)) | quote }}
             {{- end }}
-            {{- with $secretsAllow }}
             - name: LOCKSTEP_SECRETS_ALLOW
-              value: {{ join "," . | quote }}
-            {{- end }}
+              value: {{ .Values.secretsAllow | default (list "/etc/lockstep/secrets" "/etc/ssl/certs") | join "," | quote }}
             - name: LOCKSTEP_TOKEN_ENDPOINTS_ALLOW
               value: {{ .Values.tokenEndpointsAllow | default (list "none") | join "," | quote }}
-            {{- if .Values.secretKeySecret }}
             - name: LOCKSTEP_SECRET_KEY_FILE
               value: /run/secrets/store-key/secret-key
-            {{- end }}
             - name: LOCKSTEP_ADVERTISE
               value: $(POD_NAME).{{ include "lockstep.domain" . }}:7781
             {{- if $acceptsRelays }}
@@ -208,7 +207,6 @@ spec:
             - name: join-token
               mountPath: /run/secrets/lockstep
               readOnly: true
-            {{- if $protected }}
             # Kubernetes updates a mounted Secret only if the mount has no subPath.
             - name: api-tls
               mountPath: /run/secrets/api-tls
@@ -216,12 +214,9 @@ spec:
             - name: api-keys
               mountPath: /run/secrets/api-keys
               readOnly: true
-            {{- end }}
-            {{- if .Values.secretKeySecret }}
             - name: store-key
               mountPath: /run/secrets/store-key
               readOnly: true
-            {{- end }}
             {{- range .Values.credentials }}
             - name: {{ include "lockstep.credentialVolume" . }}
               mountPath: /etc/lockstep/secrets/{{ . }}
@@ -246,10 +241,9 @@ spec:
             items:
               - key: {{ .Values.fleet.joinToken.key }}
                 path: join-token
-        {{- if $protected }}
         - name: api-tls
           secret:
-            secretName: {{ .Values.api.tlsSecret | quote }}
+            secretName: {{ include "lockstep.tlsSecret" . | quote }}
             defaultMode: 0440
             items:
               - key: tls.crt
@@ -262,21 +256,22 @@ spec:
               {{- end }}
         - name: api-keys
           secret:
-            secretName: {{ .Values.api.keysSecret | quote }}
+            secretName: {{ include "lockstep.keysSecret" . | quote }}
             defaultMode: 0440
             items:
               - key: keys
                 path: keys
-        {{- end }}
-        {{- with .Values.secretKeySecret }}
+              {{- if not .Values.api.keysSecret }}
+              - key: key
+                path: key
+              {{- end }}
         - name: store-key
           secret:
-            secretName: {{ . | quote }}
+            secretName: {{ include "lockstep.secretKeySecret" . | quote }}
             defaultMode: 0440
             items:
               - key: secret-key
                 path: secret-key
-        {{- end }}
         {{- range .Values.credentials }}
         - name: {{ include "lockstep.credentialVolume" . }}
           secret:

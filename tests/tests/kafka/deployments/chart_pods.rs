@@ -73,8 +73,9 @@ fn run(scenario: &Scenario, release: &Release<'_>) -> Result<()> {
          kubectl wait --for delete pod/lockstep-0 pod/lockstep-1 pod/lockstep-2 --timeout 4m
          find volumes -mindepth 2 -delete",
     )?;
-    release.install("current", "")?;
-    release.wait_for_fleet(3, 0).context("a new installation of this build")
+    release.install("current", "--set api.tlsSecret=,api.keysSecret=")?;
+    let cli = |arguments: &str| release.0.run(&format!("kubectl exec lockstep-0 -- lockstep {arguments}"));
+    wait_for_fleet(3, 0, cli).context("a new installation with a generated key and certificate")
 }
 
 /// Writes the programs of Kubernetes, and the sources of both images and charts.

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::chart_rules::{POD_NAME_LABEL, Rendering, rules};
-use super::findings::{DeployCheckOutcome, Findings};
+use super::findings::{DeployCheckOutcome, Findings, list};
 use super::known_settings::KnownSettings;
 use super::{folder, scratch, tools};
 use crate::exec;
@@ -17,27 +17,26 @@ use crate::exec;
 const RELEASE: &str = "demo";
 /// The oldest Kubernetes version that `Chart.yaml` allows, and the newest whose schemas the validator has.
 const KUBERNETES: [&str; 2] = ["1.27", "1.37"];
+/// The values that each name a Secret.
+const SECRET_VALUES: [&str; 5] = [
+    "/fleet/joinToken/existingSecret",
+    "/api/tlsSecret",
+    "/api/keysSecret",
+    "/secretKeySecret",
+    "/apply/keySecret",
+];
 
 /// A set of chart values and the properties that its rendering must have.
 struct Case {
     name: &'static str,
     values: Value,
     exposes_api: bool,
-    makes_secret: bool,
-    is_protected: bool,
     accepts_relays: bool,
 }
 
 /// `example` is the content of `example-values.yaml`.
-fn cases(example: Value) -> [Case; 10] {
-    let default = || Case {
-        name: "as it is",
-        values: json!({}),
-        exposes_api: false,
-        makes_secret: true,
-        is_protected: false,
-        accepts_relays: false,
-    };
+fn cases(example: Value) -> [Case; 13] {
+    let default = || Case { name: "as it is", values: json!({}), exposes_api: false, accepts_relays: false };
     // `helm upgrade --reuse-values` passes none of the values that the installed chart lacked.
     let reused = json!({
         "api": {
@@ -81,7 +80,8 @@ fn cases(example: Value) -> [Case; 10] {
         "apply": {"file": {"links": []}, "keySecret": "key"},
         "serviceAccount": {"create": true},
     });
-    let exposed_with_keys = || Case { exposes_api: true, is_protected: true, ..default() };
+    let exposed = || Case { exposes_api: true, ..default() };
+    let generated_for_job = json!({"api": {"expose": true}, "apply": {"file": {"links": []}}});
     let open = json!({
         "api": {"expose": true, "allowFrom": [{"podSelector": {"matchLabels": {"app": "operator"}}}]},
         "metrics": {"allowFrom": [{"namespaceSelector": {"matchLabels": {"name": "monitoring"}}}]},
@@ -105,13 +105,16 @@ fn cases(example: Value) -> [Case; 10] {
     });
     [
         default(),
-        Case { name: "with a file to apply", values: with_file, ..exposed_with_keys() },
-        Case { name: "with an open API", values: open, exposes_api: true, ..default() },
-        Case { name: "with everything set", values: everything, makes_secret: false, ..default() },
-        Case { name: "with reused values", values: reused, exposes_api: true, ..default() },
-        Case { name: "the example", values: example, ..exposed_with_keys() },
-        Case { name: "with keys on loopback", values: only_secrets, is_protected: true, ..default() },
-        Case { name: "with all protection", values: all_protection, ..exposed_with_keys() },
+        Case { name: "with a file to apply", values: with_file, ..exposed() },
+        Case { name: "with a file and generated Secrets", values: generated_for_job, ..exposed() },
+        Case { name: "with only a certificate", values: json!({"api": {"tlsSecret": "tls"}}), ..default() },
+        Case { name: "with only keys", values: json!({"api": {"keysSecret": "keys"}}), ..default() },
+        Case { name: "with named clients", values: open, ..exposed() },
+        Case { name: "with everything set", values: everything, ..default() },
+        Case { name: "with reused values", values: reused, ..exposed() },
+        Case { name: "the example", values: example, ..exposed() },
+        Case { name: "with keys on loopback", values: only_secrets, ..default() },
+        Case { name: "with all protection", values: all_protection, ..exposed() },
         Case { name: "with relays", values: relays, accepts_relays: true, ..default() },
         Case {
             name: "with relays added to reused values",
@@ -123,7 +126,7 @@ fn cases(example: Value) -> [Case; 10] {
 }
 
 /// Returns sets of invalid values that the chart must reject.
-fn invalid_values() -> [(&'static str, Value); 19] {
+fn invalid_values() -> [(&'static str, Value); 18] {
     let relays_at = |address: &str| json!({"relay": {"enabled": true, "advertise": address}});
     [
         ("relays without an address", relays_at("")),
@@ -136,17 +139,22 @@ fn invalid_values() -> [(&'static str, Value); 19] {
                 "networkPolicy": {"enabled": false},
             }),
         ),
-        ("TLS without keys", json!({"api": {"tlsSecret": "tls"}})),
-        ("keys without TLS", json!({"api": {"keysSecret": "keys"}})),
-        ("client certificates without TLS", json!({"api": {"requireClientCertificate": true}})),
+        (
+            "the generated key among the credentials",
+            json!({"credentials": ["demo-lockstep-generated-api-key"]}),
+        ),
+        (
+            "the wrapping key among the credentials",
+            json!({"credentials": ["demo-lockstep-generated-secret-key"]}),
+        ),
+        ("client certificates without their authority", json!({"api": {"requireClientCertificate": true}})),
         (
             "the API's key among the credentials",
             json!({"api": {"tlsSecret": "tls", "keysSecret": "keys"}, "credentials": ["tls"]}),
         ),
         ("a relative folder for secrets", json!({"secretsAllow": ["secrets"]})),
-        ("an open API for everybody", json!({"api": {"expose": true}})),
         (
-            "an open API without a policy",
+            "a list of clients without a policy",
             json!({"api": {"expose": true, "allowFrom": [{}]}, "networkPolicy": {"enabled": false}}),
         ),
         ("a value that isn't there", json!({"replica": 3})),
@@ -244,8 +252,15 @@ pub fn validate(validator: &Path, file: &Path) -> Result<Findings> {
 fn read(rendered: &str, case: &Case) -> Result<Rendering> {
     let documents = serde_saphyr::from_multiple(rendered).context("read what helm rendered as YAML")?;
     let documents = documents.into_iter().filter(|document: &Value| !document.is_null()).collect();
-    let Case { exposes_api, makes_secret, is_protected, accepts_relays, .. } = *case;
-    Ok(Rendering { documents, exposes_api, makes_secret, is_protected, accepts_relays })
+    let Case { exposes_api, accepts_relays, .. } = *case;
+    let named = SECRET_VALUES.iter().filter_map(|pointer| case.values.pointer(pointer));
+    let names = named.chain(list(&case.values, "/credentials")).filter_map(Value::as_str);
+    Ok(Rendering {
+        documents,
+        exposes_api,
+        given_secrets: names.map(str::to_owned).collect(),
+        accepts_relays,
+    })
 }
 
 /// Checks that a node reads the audiences and the roles from its variables as they are in the values.
@@ -305,9 +320,20 @@ fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> F
         let is_caught = is_changed && !rules(&copy, settings).problems.is_empty();
         findings.expect(is_caught, format!("planted and not caught: {what}"));
     }
-    let opposite = Rendering { is_protected: !rendering.is_protected, ..rendering.clone() };
-    let is_caught = !rules(&opposite, settings).problems.is_empty();
-    findings.expect(is_caught, "planted and not caught: protection that differs from the values");
+    // Only some renderings have these objects.
+    for (what, kind, pointer) in [
+        ("metrics for every pod", "NetworkPolicy", "/spec/ingress/1/from"),
+        ("a Job without a deadline", "Job", "/spec/activeDeadlineSeconds"),
+        ("a wrapping key that can be replaced", "Secret", "/immutable"),
+        ("a generated Secret without its key", "Secret", "/data/keys"),
+    ] {
+        let mut copy = rendering.clone();
+        let mut objects = copy.documents.iter_mut().filter(|document| document["kind"] == kind);
+        if objects.find_map(|document| document.pointer_mut(pointer)).map(Value::take).is_some() {
+            let is_caught = !rules(&copy, settings).problems.is_empty();
+            findings.expect(is_caught, format!("planted and not caught: {what}"));
+        }
+    }
     let opposite = Rendering { accepts_relays: !rendering.accepts_relays, ..rendering.clone() };
     let is_caught = !rules(&opposite, settings).problems.is_empty();
     findings.expect(is_caught, "planted and not caught: a relay port that differs from the values");

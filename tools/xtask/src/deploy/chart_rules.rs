@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::findings::{Findings, contains, is_loopback, list, port, text};
 use super::known_settings::KnownSettings;
-use super::protection::{self, API_FILES, NodeSettings};
+use super::protection::{self, NodeSettings};
 
 const POD: &str = "/spec/template/spec";
 const CONTAINER: &str = "/spec/template/spec/containers/0";
@@ -23,10 +23,8 @@ pub struct Rendering {
     pub documents: Vec<Value>,
     /// The API is on the pod network.
     pub exposes_api: bool,
-    /// The chart creates the Secret with the join token.
-    pub makes_secret: bool,
-    /// The values ask for TLS and API keys.
-    pub is_protected: bool,
+    /// The Secrets that the values name. The chart must create every other one that a pod mounts.
+    pub given_secrets: Vec<String>,
     /// The values ask for the relay port.
     pub accepts_relays: bool,
 }
@@ -47,9 +45,14 @@ pub fn rules(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     let set = rendering.first("StatefulSet");
     findings.merge("StatefulSet", stateful_set(set));
     findings.merge("container", container(set, settings));
-    findings.merge("pod", pod(set, rendering));
+    findings.merge("pod", pod(set));
     findings.merge("network", network(set, rendering));
-    findings.merge("API", api(set, rendering));
+    findings.merge("API", api(set));
+    findings.merge("Secrets", secrets(rendering));
+    for job in rendering.all("Job") {
+        let has_deadline = job["spec"]["activeDeadlineSeconds"].as_u64().is_some_and(|seconds| seconds > 0);
+        findings.expect(has_deadline, "the Job can wait for ever");
+    }
     findings.merge("relays", relays(set, rendering));
     findings
 }
@@ -87,22 +90,40 @@ fn relays(set: &Value, rendering: &Rendering) -> Findings {
     findings
 }
 
-/// Checks that a protected API has its files. Values that ask for no protection must keep the plain API and
-/// the unrestricted references that their clients and cluster configs rely on.
-fn api(set: &Value, rendering: &Rendering) -> Findings {
+/// Checks that the nodes are protected, whatever the values say.
+fn api(set: &Value) -> Findings {
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
     let variables = list(container, "/env").iter().map(|entry| (text(entry, "/name"), text(entry, "/value")));
-    let settings = NodeSettings::from_variables(variables);
-    if !rendering.is_protected {
-        let mut findings = Findings::default();
-        findings.expect(settings.get("insecure") == "true", "the node would refuse its metrics address");
-        for key in API_FILES.into_iter().chain(["secrets_allow"]) {
-            findings
-                .expect(settings.get(key).is_empty(), format!("{key} is set although no value asks for it"));
+    protection::check(&NodeSettings::from_variables(variables))
+}
+
+/// Checks that the chart creates exactly the mounted Secrets that no value names, and never loses the wrapping key.
+fn secrets(rendering: &Rendering) -> Findings {
+    let mut findings = Findings::default();
+    let made = |name: &str| rendering.all("Secret").find(|secret| text(secret, "/metadata/name") == name);
+    let volumes = rendering.documents.iter().flat_map(|document| list(document, &format!("{POD}/volumes")));
+    let mut mounted = Vec::new();
+    for volume in volumes {
+        let sources = list(volume, "/projected/sources").iter().chain([volume]);
+        for source in sources.filter_map(|source| source.get("secret")) {
+            let name = source.get("secretName").unwrap_or(&source["name"]).as_str().unwrap_or_default();
+            mounted.push(name);
+            let is_given = rendering.given_secrets.iter().any(|given| given == name);
+            findings.expect(made(name).is_some() != is_given, format!("{name} is missing, or is replaced"));
+            let Some(secret) = made(name) else { continue };
+            for key in list(source, "/items").iter().map(|item| text(item, "/key")) {
+                findings.expect(secret["data"][key].is_string(), format!("{name} lacks {key}"));
+            }
+            if volume["name"] == "store-key" {
+                let is_kept = secret["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep";
+                findings.expect(is_kept && secret["immutable"] == true, format!("{name} can be lost"));
+            }
         }
-        return findings;
     }
-    protection::check(&settings)
+    for name in rendering.all("Secret").map(|secret| text(secret, "/metadata/name")) {
+        findings.expect(mounted.contains(&name), format!("no pod uses {name}"));
+    }
+    findings
 }
 
 /// Checks the `StatefulSet`, including its start order and the retention of its volumes.
@@ -139,7 +160,7 @@ fn container(set: &Value, settings: &KnownSettings) -> Findings {
 
     list(container, "/env")
         .iter()
-        .for_each(|entry| settings.check_variable(text(entry, "/name"), &mut findings));
+        .for_each(|entry| settings.check_node_or_client_variable(text(entry, "/name"), &mut findings));
     let ports = list(container, "/ports");
     let number =
         |name: &str| ports.iter().find(|port| port["name"] == name).map(|port| &port["containerPort"]);
@@ -169,8 +190,8 @@ fn setting<'a>(container: &'a Value, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Checks the pod's volumes and secrets.
-fn pod(set: &Value, rendering: &Rendering) -> Findings {
+/// Checks the pod's volumes.
+fn pod(set: &Value) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
     let claims = list(set, "/spec/volumeClaimTemplates");
@@ -179,8 +200,6 @@ fn pod(set: &Value, rendering: &Rendering) -> Findings {
     let at = |path: &str| mounts.iter().find(|mount| text(mount, "/mountPath") == path);
     let data = at(setting(container, "DATA_DIR")).is_some_and(|mount| claimed(text(mount, "/name")));
     findings.expect(data, "the data directory is on no claimed volume");
-    let made = rendering.first("Secret");
-    findings.expect(made.is_null() != rendering.makes_secret, "a Secret too many, or none");
     findings
 }
 
@@ -212,6 +231,9 @@ fn network(set: &Value, rendering: &Rendering) -> Findings {
     if !policy.is_null() {
         findings
             .expect(contains(labels, &policy["spec"]["podSelector"]["matchLabels"]), "a policy of no pods");
+        let mut rules = list(policy, "/spec/ingress").iter();
+        let metrics = rules.find(|rule| text(rule, "/ports/0/port") == "metrics").unwrap_or(&Value::Null);
+        findings.expect(!list(metrics, "/from").is_empty(), "every pod can read the metrics");
     }
     let is_open = |rule: &&Value| list(rule, "/ports").iter().any(|port| port["port"] == "api");
     let opened = list(policy, "/spec/ingress").iter().find(is_open);
@@ -219,14 +241,8 @@ fn network(set: &Value, rendering: &Rendering) -> Findings {
     let is_served = served.into_iter().any(|port| port["port"] == API_PORT);
     let listens_on_loopback = is_loopback(setting(container, "LISTEN"));
     if rendering.exposes_api {
-        let is_restricted = match opened {
-            Some(rule) => rendering.is_protected || !list(rule, "/from").is_empty(),
-            None => rendering.is_protected && policy.is_null(),
-        };
-        findings.expect(
-            is_restricted && is_served && !listens_on_loopback,
-            "the API isn't open to those named, and to them only",
-        );
+        let is_admitted = opened.is_some() || policy.is_null();
+        findings.expect(is_admitted && is_served && !listens_on_loopback, "the API cannot be reached");
     } else {
         findings.expect(opened.is_none() && !is_served && listens_on_loopback, "the API is open");
     }
@@ -243,8 +259,7 @@ mod tests {
         let empty = Rendering {
             documents: Vec::new(),
             exposes_api: false,
-            makes_secret: true,
-            is_protected: true,
+            given_secrets: Vec::new(),
             accepts_relays: false,
         };
         let wrong = rules(&empty, &settings).problems;

@@ -1,4 +1,5 @@
-//! The rules that make an example safe to expose: TLS, API keys and both allow-lists. This module does no I/O.
+//! The rules that make an example safe to expose: TLS, API keys, both allow-lists and a wrapping key. This module
+//! does no I/O.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,11 +13,13 @@ const ALLOW_LISTS: [&str; 2] = ["secrets_allow", "token_endpoints_allow"];
 const PRIVATE_FILES: [&str; 4] = ["tls_key", "api_keys_file", "join_token_file", "secret_key_file"];
 
 /// Each mistake is a setting and a wrong value for it.
-const INJECTED_MISTAKES: [(&str, &str); 9] = [
+const INJECTED_MISTAKES: [(&str, &str); 11] = [
     ("insecure", "true"),
     ("tls_cert", ""),
     ("tls_key", ""),
     ("api_keys_file", ""),
+    ("secret_key_file", ""),
+    ("secret_key_file", "/var/lib/lockstep/secret-key"),
     ("secrets_allow", ""),
     ("secrets_allow", "/"),
     ("secrets_allow", "env:"),
@@ -81,9 +84,11 @@ pub fn check(settings: &NodeSettings) -> Findings {
 fn rules(settings: &NodeSettings) -> Findings {
     let mut findings = Findings::default();
     findings.expect(!settings.get("insecure").eq_ignore_ascii_case("true"), "insecure is set");
-    for key in API_FILES.into_iter().chain(ALLOW_LISTS) {
+    for key in API_FILES.into_iter().chain(ALLOW_LISTS).chain(["secret_key_file"]) {
         findings.expect(settings.entries(key).next().is_some(), format!("{key} is not set"));
     }
+    let is_beside_secrets = Path::new(settings.get("secret_key_file")).starts_with(settings.get("data_dir"));
+    findings.expect(!is_beside_secrets, "secret_key_file is in the data directory");
     for entry in settings.entries("secrets_allow") {
         let has_private_file =
             PRIVATE_FILES.iter().any(|key| Path::new(settings.get(key)).starts_with(entry));

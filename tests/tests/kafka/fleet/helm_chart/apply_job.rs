@@ -65,24 +65,9 @@ impl Release<'_> {
             .spawn(&format!("helm upgrade --install lockstep helm/lockstep --values=values.yaml {flags}"))
     }
 
-    /// Runs the Job's next pod, which must exit with `code`, and reports the result to Kubernetes.
-    fn run_job(&self, code: i32) -> Result<String> {
-        let name = wait_until("the Job has a new pod", LIMIT, || {
-            let pods = self.plane.get("pods --selector=job-name --field-selector=status.phase=Pending")?;
-            Ok(text(&list(&pods["items"]).first().context("no pod")?["metadata"]["name"]).to_owned())
-        })?;
-        let mut process = self.pods.start(&name)?;
-        let (status, log) = (process.wait(LIMIT)?, fs::read_to_string(process.log())?);
-        ensure!(status.code() == Some(code), "{status}: {log}");
-        let phase = if code == 0 { "Succeeded" } else { "Failed" };
-        let container = json!({"name": "apply", "state": {"terminated": {"exitCode": code}}});
-        self.plane.set_status(&name, &json!({"phase": phase, "containerStatuses": [container]}))?;
-        Ok(log)
-    }
-
     fn upgrade(&self, file: &Value, flags: &str, code: i32) -> Result<String> {
         let mut helm = self.start_helm(file, flags)?;
-        let log = self.run_job(code)?;
+        let log = self.pods.run_job(code)?;
         if code == 1 {
             // This skips the retries, which take ten minutes.
             self.plane.run(r#"kubectl patch job lockstep-apply --patch={"spec":{"backoffLimit":0}}"#)?;
@@ -156,7 +141,9 @@ fn the_job_applies_the_file_and_stops_or_prunes_only_on_request() {
             ],
             "links": [{
                 "name": "east-west", "source": "east", "destination": "west",
-                "configs": {"consumer.offset.sync.ms": 3_000_000}, "mirrors": ["orders", "payments"],
+                // The embedded brokers have no authorizer.
+                "configs": {"consumer.offset.sync.ms": 3_000_000, "promotion.block.writes": false},
+                "mirrors": ["orders", "payments"],
             }],
         });
         let release = Release { plane, pods: LocalPods::new(plane)? };
@@ -164,11 +151,11 @@ fn the_job_applies_the_file_and_stops_or_prunes_only_on_request() {
 
         // The Job's first attempt comes before the nodes.
         let mut helm = release.start_helm(&file, "")?;
-        release.run_job(1)?;
+        release.pods.run_job(1)?;
         let start = |ordinal| release.pods.start(&format!("lockstep-{ordinal}"));
         let mut nodes = (0..3).map(start).collect::<Result<Vec<_>>>()?;
         wait_until("all nodes are ready", LIMIT, || (0..3).try_for_each(|node| release.pods.probe(node)))?;
-        release.run_job(0)?;
+        release.pods.run_job(0)?;
         ensure!(helm.wait(LIMIT)?.success());
         release.expect_mirrors(&[("orders", "ACTIVE"), ("payments", "ACTIVE")])?;
         release.check_job_labels()?;

@@ -3,18 +3,20 @@
 //! Absolute paths move into a folder for the pod, and the cluster's addresses become loopback ports.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tests::lockstep::node::find_binary;
 use tests::support::ports::PortLease;
-use tests::support::process::Process;
+use tests::support::process::{Process, stdout};
+use tests::wait_until;
 
 use super::control_plane::ControlPlane;
-use super::{list, text};
+use super::{LIMIT, list, text};
 
 pub struct LocalPods<'a> {
     plane: &'a ControlPlane,
@@ -40,6 +42,32 @@ impl<'a> LocalPods<'a> {
     }
 
     pub fn start(&self, name: &str) -> Result<Process> {
+        let command = self.command(name, None)?;
+        Process::spawn(name, command, &self.plane.directory.join(format!("{name}.log")))
+    }
+
+    /// Runs the CLI with the variables of a pod, as `kubectl exec` does.
+    pub fn exec(&self, name: &str, arguments: &str) -> Result<String> {
+        stdout(&mut self.command(name, Some(arguments))?)
+    }
+
+    /// Runs the Job's next pod, which must exit with `code`, and reports the result to Kubernetes.
+    pub fn run_job(&self, code: i32) -> Result<String> {
+        let name = wait_until("the Job has a new pod", LIMIT, || {
+            let pods = self.plane.get("pods --selector=job-name --field-selector=status.phase=Pending")?;
+            Ok(text(&list(&pods["items"]).first().context("no pod")?["metadata"]["name"]).to_owned())
+        })?;
+        let mut process = self.start(&name)?;
+        let (status, log) = (process.wait(LIMIT)?, fs::read_to_string(process.log())?);
+        ensure!(status.code() == Some(code), "{status}: {log}");
+        let phase = if code == 0 { "Succeeded" } else { "Failed" };
+        let container = json!({"name": "apply", "state": {"terminated": {"exitCode": code}}});
+        self.plane.set_status(&name, &json!({"phase": phase, "containerStatuses": [container]}))?;
+        Ok(log)
+    }
+
+    /// Writes the pod's files, and returns its command. `arguments` replace the pod's own.
+    fn command(&self, name: &str, arguments: Option<&str>) -> Result<Command> {
         let pod = self.plane.wait_for(&format!("pod/{name}"))?;
         let container = &pod["spec"]["containers"][0];
         for mount in list(&container["volumeMounts"]) {
@@ -56,8 +84,9 @@ impl<'a> LocalPods<'a> {
         }
         let mut command = Command::new(find_binary()?);
         command.env_clear();
-        for argument in list(&container["args"]) {
-            command.arg(self.localise(name, text(argument))?);
+        let own = || list(&container["args"]).iter().map(text).collect();
+        for argument in arguments.map_or_else(own, |line| Vec::from_iter(line.split(' '))) {
+            command.arg(self.localise(name, argument)?);
         }
         for variable in list(&container["env"]) {
             let value = match variable["valueFrom"].get("configMapKeyRef") {
@@ -66,7 +95,7 @@ impl<'a> LocalPods<'a> {
             };
             command.env(text(&variable["name"]), self.localise(name, &value)?);
         }
-        Process::spawn(name, command, &self.plane.directory.join(format!("{name}.log")))
+        Ok(command)
     }
 
     fn files(&self, volume: &Value) -> Result<BTreeMap<String, String>> {
@@ -107,6 +136,8 @@ impl<'a> LocalPods<'a> {
             local = local.replace(&peer, &ports[1].address().to_string());
             for (lease, port) in ports.iter().zip(7780..).filter(|_| node == pod) {
                 local = local.replace(&format!("0.0.0.0:{port}"), &lease.address().to_string());
+                local = local
+                    .replace(&format!("localhost:{port}"), &format!("localhost:{}", lease.address().port()));
             }
         }
         ensure!(!local.contains(":778") && !local.contains(".svc"), "{setting} names an unknown address");

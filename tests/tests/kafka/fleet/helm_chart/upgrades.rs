@@ -1,20 +1,15 @@
 //! Tests the objects that installations and upgrades leave in Kubernetes.
 
-use std::process::Command;
-
 use anyhow::{Result, ensure};
 use serde_json::json;
-use tests::support::process::stdout;
-use tests::{wait_until, workspace_root};
+use tests::wait_until;
 
 use super::control_plane::ControlPlane;
-use super::{LIMIT, list, text, with_kubernetes};
+use super::{LIMIT, PEER_RELEASES, list, pack_release, text, with_kubernetes};
 
 const UPGRADE: &str = "helm upgrade --install lockstep helm/lockstep --values=helm/example-values.yaml";
 /// The commits of the releases before 0.5.0, which do not run beside this build.
 const OUTDATED_RELEASES: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
-/// The commits of all later releases.
-const PEER_RELEASES: [&str; 1] = ["f249422d"];
 
 fn bootstraps(plane: &ControlPlane) -> Result<bool> {
     Ok(text(&plane.get("configmap/lockstep-first-start")?["data"]["lockstep-0.toml"]).contains("bootstrap"))
@@ -68,13 +63,7 @@ fn upgrades_keep_the_fleet() {
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {
         for commit in OUTDATED_RELEASES.into_iter().chain(PEER_RELEASES) {
-            let mut archive = Command::new("git");
-            archive.current_dir(workspace_root()).args(["archive", "--prefix=lockstep/", "--output"]);
-            stdout(
-                archive
-                    .arg(plane.directory.join("released.tgz"))
-                    .arg(format!("{commit}:deploy/helm/lockstep")),
-            )?;
+            pack_release(plane, commit)?;
             plane
                 .run("helm install lockstep ./released.tgz --set=fleet.bootstrap=false,credentials={east}")?;
             let (secret, before) = (plane.get("secret/lockstep-join")?, plane.get("statefulset/lockstep")?);
@@ -87,11 +76,16 @@ fn the_released_charts_upgrade_with_their_values() {
             }
             let after = plane.get("statefulset/lockstep")?;
             ensure!(after["spec"]["replicas"] == 3, "{commit}: the upgrade does not start all pods");
-            for field in ["securityContext", "serviceAccountName", "volumes", "containers/0/securityContext"]
-            {
+            for field in ["securityContext", "serviceAccountName", "containers/0/securityContext"] {
                 let pointer = format!("/spec/template/spec/{field}");
                 ensure!(before.pointer(&pointer) == after.pointer(&pointer), "{commit}: {field} has changed");
             }
+            let [old, new] = [&before, &after].map(|set| list(&set["spec"]["template"]["spec"]["volumes"]));
+            let added = new.iter().filter(|volume| !old.contains(volume)).map(|volume| text(&volume["name"]));
+            ensure!(
+                added.eq(["api-tls", "api-keys", "store-key"]) && new.len() == old.len() + 3,
+                "{commit}: {new:?}"
+            );
             plane.run(&format!("{UPGRADE} --set=image.tag=next"))?;
             ensure!(!bootstraps(plane)?, "{commit}: bootstrap is on again");
             ensure!(plane.get("secret/lockstep-join")?["data"] == secret["data"]);
