@@ -28,7 +28,7 @@ pub struct DestinationMirrors {
     pub pending_failbacks: BTreeSet<Arc<str>>,
     /// The mirrors that were source topics before a failback.
     pub former_sources: BTreeSet<Arc<str>>,
-    /// The topics that this link has stopped, and that follow a third cluster since their clients have moved on to it.
+    /// The topics that follow a third cluster, because their clients have gone there after a stop of this link.
     pub moved_on: BTreeSet<Arc<str>>,
     /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
@@ -79,16 +79,12 @@ impl DestinationMirrors {
                 false => drop(all.stopped.remove(&mirror.name)),
             }
         }
-        if let Some(record) = catalog.acls.get(&link.id).filter(|record| !record.stopped.is_empty()) {
+        if catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty()) {
             let from_elsewhere = links().filter(|other| other.source_cluster_id != link.source_cluster_id);
             let reversed = from_elsewhere.flat_map(|other| {
                 other.mirrors.values().filter(move |mirror| catalog.routes().leads_home(other, mirror))
             });
-            all.moved_on = reversed
-                .map(|mirror| &mirror.name)
-                .filter(|topic| record.stopped.contains_key(*topic))
-                .cloned()
-                .collect();
+            all.moved_on = reversed.map(|mirror| mirror.name.clone()).collect();
         }
         for sibling in links().filter(|other| other.source_cluster_id == link.source_cluster_id) {
             let left = catalog.acls.get(&sibling.id).into_iter().flat_map(|record| record.stopped.keys());

@@ -114,6 +114,10 @@ impl OwnTopicInput<'_> {
         let read = self.read.keys().filter(|_| !self.has_moved_clients());
         let all = link.homes.own.iter().flat_map(|own| own.topics.keys()).chain(read);
         let all = all.filter(|topic| !is_lockstep_topic(topic) && !catalog.routes().was_mirror(link, topic));
+        // The moved clients have created what a way back takes to their home.
+        let backs =
+            Vec::from_iter(catalog.routes().opposite(link).filter(|back| back.homes.way_back.is_some()));
+        let all = all.filter(|topic| backs.iter().all(|back| !back.mirrors.contains_key(*topic)));
         let may_include_mirrors =
             link.homes.own.as_ref().is_some_and(|own| own.has_other_fleet || !link.homes.knows_all_mirrors);
         OwnTopics { all: all.cloned().collect(), may_include_mirrors, kept_off }

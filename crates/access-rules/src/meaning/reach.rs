@@ -89,7 +89,9 @@ impl Reach {
         };
         // The link on which the clients return from a third cluster would not create these copies again.
         let meant = running.filter(|topic| {
-            (mirrors.moved_on.contains(*topic) || is_ours(topic))
+            (is_ours(topic)
+                || (mirrors.moved_on.contains(*topic)
+                    && input.sync.recorded.contains_key(&literal_copy(acl, topic))))
                 && !is_foreign_deny(input.catalog, input.link, acl, topic)
         });
         let room = COPIES_MAX - self.copies.len();

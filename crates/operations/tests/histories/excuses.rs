@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access_rules::record;
 use api_model::ProblemKind::{
     AccessLost, GroupOffsetObsolete, GroupWithoutOffset, LossNotChecked, MirrorReturns, MirrorWritable,
     ShareGroupsNotSynced, UpstreamRisk,
@@ -103,11 +102,6 @@ impl World {
         };
         if link.mirrors.keys().any(has_returned) {
             acls.extend([Rule::ReadFamily(to), Rule::WriteFamily(to), Rule::ReadAll(to)].map(Rule::acl));
-        }
-        // A write pattern that another link withholds arrives only with that link's next round after the stop.
-        for other in self.fleet.catalog.routes().neighbours(link) {
-            let withheld = record::write_patterns(&self.fleet.catalog, &other.id).into_keys();
-            acls.extend(withheld.filter(|acl| link.mirrors.keys().any(|topic| acl.covers(topic))));
         }
         let left =
             self[source(link)].acls.iter().filter(|acl| self.is_kept_for_moved_clients(source(link), acl));

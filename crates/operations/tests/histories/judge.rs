@@ -427,7 +427,11 @@ impl World {
 
     fn is_listed_as_own(&self, Place(site, topic): &Place) -> bool {
         let mut links = self.fleet.catalog.links.values().filter(|link| destination(link) == *site);
+        let takes_it_home = |link: &Arc<Link>| {
+            source(link) == *site && link.homes.way_back.is_some() && link.mirrors.contains_key(topic)
+        };
         links.any(|link| link.homes.own.as_ref().is_some_and(|own| own.topics.contains_key(topic)))
+            && !self.fleet.catalog.links.values().any(takes_it_home)
     }
 
     fn reports_refusal(&self, Place(site, topic): &Place, grant: &Acl) -> bool {

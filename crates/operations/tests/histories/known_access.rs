@@ -80,3 +80,17 @@ fn the_copies_of_a_pattern_wait_for_the_clients_that_have_moved_on() {
     let events = [Switch(OUT, Unasked), Switch(Via(West, South, 0), Unasked), Leave(Via(South, West, 0))];
     assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadAll(East)), Create(Stream(West, A))], &events);
 }
+
+#[test]
+fn a_topic_that_has_yet_to_go_home_keeps_its_pattern() {
+    let events = [Switch(OUT, Unasked), Create(Stream(East, New)), Wave(HOME, ORDERS, Unasked), Leave(HOME)];
+    assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn the_writers_of_a_pattern_can_return_from_a_third_cluster_in_waves() {
+    let (edges, new) = ([Edge(East, West, Plain), Edge(West, South, Plain)], Stream(East, New));
+    let away = [Failover(OUT), Resume, Create(new), Switch(Via(West, South, 0), Unasked)];
+    let events = [&away[..], &[Wave(Via(South, West, 0), new, Unasked), Settle]].concat();
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
+}

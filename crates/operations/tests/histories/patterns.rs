@@ -58,6 +58,7 @@ impl World {
             let mut writable = &self[site].topics.keys().cloned().collect::<Topics>() - &closed;
             writable.extend(closing.intersection(&mirrors.pending_failbacks).cloned());
             writable.retain(|topic| !patterns::is_blocked_for_good(catalog, &link, &mirrors, topic));
+            writable.extend(mirrors.moved_on.iter().cloned());
             let listed = created.iter().filter(|acl| self[site].acls.contains(*acl));
             let copies =
                 listed.flat_map(|acl| matching(&writable, acl).filter_map(|topic| narrowed(acl, topic)));

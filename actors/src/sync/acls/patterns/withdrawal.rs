@@ -99,6 +99,8 @@ pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(
     writable.extend(closing.intersection(&mirrors.pending_failbacks).cloned());
     writable
         .retain(|topic| !is_lockstep_topic(topic) && !is_blocked_for_good(catalog, link, &mirrors, topic));
+    // The link on which the clients return from a third cluster would not create these grants.
+    writable.extend(mirrors.moved_on.iter().cloned());
     let mut copies = BTreeSet::new();
     for pattern in patterns.iter().filter(|acl| listed.contains(*acl)) {
         copies.extend(matching(&writable, pattern).filter_map(|topic| narrowed(pattern, topic)));
