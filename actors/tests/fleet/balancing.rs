@@ -40,7 +40,8 @@ async fn partitions_are_balanced_by_measured_throughput() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_idle_fleet_commits_no_commands() {
     let world = TestFleet::start(3, 6).await;
-    tokio::time::sleep(30 * SECOND).await;
+    // The mirror is recorded as open after its first minute.
+    tokio::time::sleep(90 * SECOND).await;
     let before = world.consensus.entries();
     tokio::time::sleep(60 * SECOND).await;
     assert_eq!(world.consensus.entries(), before);

@@ -167,7 +167,16 @@ async fn an_adoption_fills_a_prefix_in_its_empty_partitions() {
     create_topic(&world.west, "delete", &[HIGH - 500, HIGH]);
     write(&world.west, 1);
     assert!(create(&world, false).await.expect_err("a refusal").contains("is not empty (partition 1"));
-    create(&world, true).await.expect("a plan");
+    let plan = create(&world, true).await.expect("a plan");
+    // An adopted topic may have readers, and the prefix is too long for markers.
+    assert!(plan.warnings.iter().any(|warning| warning.contains("the mirror will be held")), "{plan:?}");
+    let expected = world.consensus.catalog().links[&mirror().link].own_configs();
+    let mut configs = expected.clone();
+    configs.insert("gap.fill.prefix".into(), "record".into());
+    world
+        .consensus
+        .apply(Action::AlterLinkConfigs { link: mirror().link, expected, configs })
+        .expect("accepted");
     wait_for_copy(&world, 30).await;
     assert_eq!(log_start(&world, 0), HIGH);
 }

@@ -54,3 +54,22 @@ fn may_have_arrived_in_parts(acl: &Acl, mirrors: &DestinationMirrors) -> bool {
     acl.permission == Permission::Deny
         || (grants_change(acl) && covers_any(acl, &mirrors.stopped) && mirrors.running_mirror(acl).is_none())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::acl;
+
+    #[test]
+    fn a_withheld_pattern_has_left_only_once_all_its_mirrors_have_stopped() {
+        let mut mirrors = DestinationMirrors { stopped: ["orders".into()].into(), ..Default::default() };
+        let [deny, read, all] = ["DENY User:a READ", "ALLOW User:a READ", "ALLOW User:a ALL"]
+            .map(|start| acl(&format!("{start} TOPIC PREFIXED or *")));
+        assert_eq!(
+            [&deny, &read, &all].map(|acl| may_have_arrived_in_parts(acl, &mirrors)),
+            [true, false, true]
+        );
+        mirrors.mirrored.insert("origins".into());
+        assert!(!may_have_arrived_in_parts(&all, &mirrors));
+    }
+}

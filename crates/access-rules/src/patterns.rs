@@ -7,7 +7,7 @@ use std::sync::Arc;
 use catalog::acls::AclState;
 use catalog::cuts::STAGING_PREFIX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, Resource, host};
@@ -192,7 +192,8 @@ pub fn created(catalog: &Catalog, link: &Link) -> Vec<Acl> {
     patterns.into_keys().collect()
 }
 
-/// Returns true if the topic has a write block whose promotion can no longer be cancelled.
+/// Returns true if the topic has a write block, and its clients' return to the link's source can no longer be cancelled. Clients
+/// that move on to a third cluster come back on a link that would not create their grants again.
 pub fn is_blocked_for_good(
     catalog: &Catalog,
     link: &Link,
@@ -201,7 +202,9 @@ pub fn is_blocked_for_good(
 ) -> bool {
     let block = catalog.write_blocks.get(&link.destination_cluster_id).and_then(|blocks| blocks.get(topic));
     block.is_some_and(|block| {
-        let mut promoted = block.mirrors.iter().filter_map(|key| catalog.mirror(key));
+        let leads_back =
+            |key: &&MirrorKey| catalog.links.get(&key.link).is_some_and(|other| other.is_reverse_of(link));
+        let mut promoted = block.mirrors.iter().filter(leads_back).filter_map(|key| catalog.mirror(key));
         mirrors.pending_failbacks.contains(topic) || promoted.any(|mirror| mirror.is_fenced())
     })
 }

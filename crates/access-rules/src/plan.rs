@@ -483,12 +483,12 @@ impl AclPlan {
 
     pub fn is_mass_removal(&self, settings: &AclSettings) -> bool {
         let (revoked, total) = self.loss();
-        is_mass_removal(revoked, total, settings.delete_max_percent)
+        is_mass_removal(revoked, total, settings.mass_percent())
     }
 
     /// Returns true if only an operator can judge whether the source's list is right.
     pub fn is_guarded(&self, settings: &AclSettings) -> bool {
-        self.is_mass_removal(settings) && (settings.is_delete_max_set || self.doubt.is_some())
+        self.is_mass_removal(settings) && (settings.delete_max_percent.is_some() || self.doubt.is_some())
     }
 
     /// Cancels everything that follows from the loss of ACLs at the source, if the plan is guarded. Returns the error.
@@ -504,12 +504,12 @@ impl AclPlan {
         self.gone.clear();
         let why = match self.doubt {
             Some(doubt) => format!("its list {doubt}"),
-            None => format!("that is more than {} percent", settings.delete_max_percent),
+            None => format!("that is more than {} percent", settings.mass_percent()),
         };
         Some(format!(
             "the source no longer has {revoked} of the link's {total} ACLs, and {why}, so none of them is deleted or \
              dropped from the record. 'lockstep doctor' prints the commands that restore them. If this is intended, \
-             raise {} until they are deleted",
+             set {}=100 until they are deleted",
             link_keys::ACL_DELETE_MAX_PERCENT
         ))
     }

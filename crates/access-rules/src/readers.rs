@@ -173,9 +173,10 @@ impl<'a> ReaderInput<'a> {
             };
             // The sync deletes its own copy of a revoked grant.
             suspects.extend((!is_granted && !self.follows_source(grant)).then_some(principal));
-            if suspects.is_empty()
-                || (self.is_home_of(mirror) && self.is_local(grant) && !self.travels(grant))
-            {
+            // The sync brings a new DENY home, and one that the source had before must not refuse anybody here.
+            let stays_at_home =
+                || self.is_home_of(mirror) && self.is_local(grant) && (is_granted || !self.travels(grant));
+            if suspects.is_empty() || stays_at_home() {
                 continue;
             }
             for principal in suspects {

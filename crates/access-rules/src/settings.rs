@@ -38,9 +38,7 @@ pub struct AclSettings {
     pub prefix: ResourcePrefixes,
     pub mode: AclSyncMode,
     /// The largest percentage of the link's ACLs that may be deleted at once.
-    pub delete_max_percent: usize,
-    /// False if that limit applies only to a list that may be wrong.
-    pub is_delete_max_set: bool,
+    pub delete_max_percent: Option<usize>,
     pub write_on_mirrors: WriteOnMirrors,
     /// Lockstep's configured principals, for brokers that have their own principal mapping rules.
     pub own_principals: BTreeSet<String>,
@@ -70,8 +68,9 @@ impl AclSettings {
                 "additive" => AclSyncMode::Additive,
                 _ => AclSyncMode::Owned,
             },
-            delete_max_percent: link_keys::ACL_DELETE_MAX_PERCENT.number(configs) as usize,
-            is_delete_max_set: link_keys::ACL_DELETE_MAX_PERCENT.configured(configs).is_some(),
+            delete_max_percent: link_keys::ACL_DELETE_MAX_PERCENT
+                .configured_number(configs)
+                .map(|percent| percent as usize),
             write_on_mirrors: match link_keys::ACL_WRITE_ON_MIRRORS.keyword(configs) {
                 "copy" => WriteOnMirrors::Copy,
                 _ => WriteOnMirrors::AtStop,
@@ -88,6 +87,11 @@ impl AclSettings {
     /// Returns true if the link deletes the write access that it has granted when a topic becomes a mirror.
     pub fn withdraws_writes(&self) -> bool {
         self.write_on_mirrors == WriteOnMirrors::AtStop && self.mode != AclSyncMode::Additive
+    }
+
+    /// Returns the percentage above which a loss of ACLs counts as a mass deletion.
+    pub fn mass_percent(&self) -> usize {
+        self.delete_max_percent.unwrap_or(50)
     }
 
     pub fn accepts_everybody(&self) -> bool {

@@ -202,9 +202,9 @@ declare_keys! {
         /// The destination ACLs that are deleted when the source does not have them. `owned` deletes only those
         /// that Lockstep wrote, `mirror` deletes all that match the filters, and `additive` deletes none.
         ACL_SYNC_MODE = Key::one_of("acl.sync.mode", &["owned", "mirror", "additive"]).live();
-        /// The largest percentage of the link's ACLs that may be deleted at once. Unless the key is set, it
-        /// applies only if the source's list is empty or has lost Lockstep's own grants.
-        ACL_DELETE_MAX_PERCENT = Key::integer("acl.sync.delete.max.percent", 50, (1, 100)).live();
+        /// The largest percentage of the link's ACLs that may be deleted at once. Without the key, there
+        /// is a limit of 50 only if the source's list is empty or has lost Lockstep's own grants.
+        ACL_DELETE_MAX_PERCENT = Key::new("acl.sync.delete.max.percent", ValueType::Integer { min: 1, max: 100 }).live();
         /// `at-stop` withholds an ACL that allows a user to write to, alter or delete a mirror topic until the mirror
         /// stops. `copy` copies it like any other ACL.
         ACL_WRITE_ON_MIRRORS = Key::one_of("acl.sync.write.on.mirrors", &["at-stop", "copy"]).live();

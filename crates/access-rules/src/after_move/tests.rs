@@ -69,13 +69,6 @@ fn a_denied_pattern_that_was_lifted_while_away_is_named_for_future_topics() {
 }
 
 #[test]
-fn a_withheld_deny_may_have_been_lifted_after_the_stop() {
-    let arrived = |text: &str| may_have_arrived(&crate::fixture::acl(text), Some(AclState::Withheld));
-    assert!(arrived("DENY User:a READ TOPIC PREFIXED or *"));
-    assert!(!arrived(READ));
-}
-
-#[test]
 fn a_pattern_that_another_topic_still_needs_is_not_removed() {
     let changes = compare("orders", &["ALLOW User:a WRITE TOPIC LITERAL origins *"], &[PATTERN], &[PATTERN]);
     assert_eq!(kinds(&changes), [Kind::AccessReturns]);

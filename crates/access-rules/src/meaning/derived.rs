@@ -12,7 +12,7 @@ use super::needs::covered;
 use super::reach::COPIES_MAX;
 use super::{AccessInput, is_public, topic};
 use crate::findings::{Hold, Holds};
-use crate::grants::{grants_change, is_part_of, literal_copy};
+use crate::grants::{grants_change, is_part_of, is_topic_pattern, literal_copy};
 use crate::placeholder::{is_placeholder, placeholder};
 use crate::plan::AclPlan;
 use crate::strangers::is_foreign_deny;
@@ -58,9 +58,7 @@ pub fn harmless_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
         let resource = Resource::of(part);
         let is_local = |acl: &Acl| sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld);
         let arrives = |acl: &Acl| !grants_change(acl) && sync.is_selected(acl);
-        // Everybody may describe an open topic, and a first ACL would close it.
-        (part.operation == Operation::Read || !destination.may_be_open(&resource))
-            && !source.applying(&resource).any(|acl| is_part_of(part, acl) && arrives(acl))
+        !source.applying(&resource).any(|acl| is_part_of(part, acl) && arrives(acl))
             && !destination.applying(&resource).any(|acl| is_part_of(part, acl) && is_local(acl))
     };
     let parts = withheld.filter(is_effective).flat_map(|acl| {
@@ -69,7 +67,14 @@ pub fn harmless_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
             Operation::AlterConfigs => &[Operation::DescribeConfigs],
             _ => &[Operation::Describe],
         };
-        operations.iter().map(|&operation| Acl { operation, ..acl.clone() })
+        let parts = Vec::from_iter(operations.iter().map(|&operation| Acl { operation, ..acl.clone() }));
+        if acl.operation == Operation::All || !destination.may_be_open(&Resource::of(acl)) {
+            return parts;
+        }
+        // Everybody may describe an open topic, and a first ACL would close it.
+        let mut copies = literal_copies(input, parts.iter().filter(|part| is_topic_pattern(part)));
+        copies.retain(|copy| !destination.may_be_open(&Resource::of(copy)));
+        copies
     });
     let closes_local_topic = |part: &Acl| {
         input.facts.destination.may_be_open()
@@ -102,7 +107,14 @@ pub fn count_revocations_once(input: AccessInput<'_>, plan: &mut AclPlan) {
                 grants_change(wider) || input.sync.recorded.get(wider) == Some(&AclState::Withheld);
             wider != acl && is_part_of(acl, wider) && (may_have_parts || input.sync.at_source.contains(wider))
         });
-        !(is_derived || is_placeholder(acl) || staging::is_guard(acl) || recovery_topics::is_guard(acl))
+        // The round after a deletion drops the ACL from the record.
+        let is_new = input.sync.at_destination.contains(acl)
+            || input.sync.recorded.get(acl) == Some(&AclState::Withheld);
+        is_new
+            && !(is_derived
+                || is_placeholder(acl)
+                || staging::is_guard(acl)
+                || recovery_topics::is_guard(acl))
     });
 }
 

@@ -171,7 +171,7 @@ fn a_topic_of_the_destination_gets_a_deny_only_to_limit_a_copied_pattern() {
     case.link.homes.knows_all_mirrors = true;
     case.settles_at(&[]);
     case.lists.source.acls.insert(acl(READ_ALL));
-    case.settles_at(&[READ_ALL, deny]);
+    case.settles_at(&[READ, deny]);
     case.lists.destination.acls.insert(acl(local));
     assert!(case.settles_at(&[READ_ALL, local]).not_copied.is_empty());
 }
@@ -214,7 +214,7 @@ fn a_reading_part_that_waited_for_a_grant_opens_no_local_topic() {
     let own = "ALLOW User:lockstep ALL TOPIC LITERAL * *";
     case.lists.destination.acls = acls(&[own]);
     case.lists.facts.local = local;
-    case.settles_at(&[own, READ]);
+    case.settles_at(&[own, READ, &READ.replace("READ", "DESCRIBE_CONFIGS")]);
 }
 
 #[test]
@@ -225,15 +225,24 @@ fn the_grant_that_lockstep_shares_with_everybody_is_not_deleted() {
 
 #[test]
 fn a_mirror_whose_grants_are_withheld_is_closed_all_the_same() {
-    for (withheld, derived) in [
-        ("ALLOW User:a ALL TOPIC LITERAL orders *", READ),
-        ("ALLOW User:a ALL TOPIC PREFIXED ord *", "ALLOW User:a READ TOPIC PREFIXED ord *"),
-        ("ALLOW User:a ALL TOPIC LITERAL * *", READ),
-        ("ALLOW User:a WRITE TOPIC LITERAL orders *", PLACEHOLDER),
+    let parts = |resource: &str| {
+        ["READ", "DESCRIBE_CONFIGS"].map(|part| format!("ALLOW User:a {part} TOPIC {resource} *"))
+    };
+    for (resource, at_open_destination) in [
+        ("LITERAL orders", "LITERAL orders"),
+        ("PREFIXED ord", "PREFIXED ord"),
+        ("LITERAL *", "LITERAL orders"),
     ] {
-        assert!(case(super_user(), &[withheld], &[]).settles_at(&[derived]).warnings().is_empty());
-        case(ordinary(false), &[withheld], &[]).settles_at(&[]);
+        let withheld = format!("ALLOW User:a ALL TOPIC {resource} *");
+        for (rules, [read, configs]) in
+            [(super_user(), parts(at_open_destination)), (ordinary(false), parts(resource))]
+        {
+            assert!(case(rules, &[&withheld], &[]).settles_at(&[&read, &configs]).warnings().is_empty());
+        }
     }
+    let (writes, describes) = (READ.replace("READ", "WRITE"), READ.replace("READ", "DESCRIBE"));
+    assert!(case(super_user(), &[&writes], &[]).settles_at(&[PLACEHOLDER, &describes]).warnings().is_empty());
+    case(ordinary(false), &[&writes], &[]).settles_at(&[&describes]);
 }
 
 #[test]

@@ -277,7 +277,7 @@ fn deletions_above_the_percentage_limit_are_blocked() {
         if let Some(reported) = message {
             assert!(
                 reported.contains(&format!("{gone} of the link's {of} ACLs"))
-                    && reported.contains("raise acl.sync.delete")
+                    && reported.contains("set acl.sync.delete.max.percent=100")
             );
         }
     }

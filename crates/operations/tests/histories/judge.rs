@@ -244,7 +244,18 @@ impl World {
             for mirror in running(&link) {
                 let place = Place(destination(&link), mirror.name.clone());
                 let origin = Place(source(&link), mirror.source_topic.clone());
-                let mut grants = self.on_topic(&place).filter(|acl| acl.operation == Operation::Read);
+                // A host may refuse a guest. The guest's own cluster has named that reader, and must not refuse it too.
+                let stream = self.log(&place).stream;
+                let is_at_home = |grant: &Acl| {
+                    *grant == Rule::Read(stream).acl()
+                        && self.judge.has_lived_at.contains(&(stream, place.0))
+                        && self
+                            .sites
+                            .iter()
+                            .any(|site| self.judge.rules.contains_key(&Rule::Distrust(*site, stream)))
+                };
+                let mut grants =
+                    self.on_topic(&place).filter(|acl| acl.operation == Operation::Read && !is_at_home(acl));
                 if let Some(grant) = grants.find(|acl| self.admits(&place, acl) && !self.admits(&origin, acl))
                 {
                     return Err(Fault::Leak(grant.principal.to_string(), place.clone()));

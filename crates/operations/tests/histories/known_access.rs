@@ -46,13 +46,6 @@ fn a_reader_whom_the_standby_refuses_gets_in_again_at_home() {
 }
 
 #[test]
-fn a_reader_whom_the_standby_refuses_reads_no_restored_topic() {
-    let before = [Grant(Distrust(West, ORDERS)), Create(ORDERS)];
-    let events = [Produce(ORDERS, 1), Grant(Read(ORDERS)), Failover(OUT), Resume, Switch(HOME, Unasked)];
-    assert_no_fault(PAIR, &before, &events);
-}
-
-#[test]
 fn the_deletion_of_a_migrated_link_locks_no_reader_out() {
     let (first, edges) = (Via(East, West, 0), [Edge(East, West, Split)]);
     let events = [Migrate(first, Unasked), Dismantle(first), Dismantle(first), Settle];

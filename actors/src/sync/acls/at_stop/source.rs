@@ -49,7 +49,7 @@ async fn update_record(set: &StopSet<'_>, link: &Link, settings: &AclSettings) -
     needed.extend(input.denies_limiting(&needed));
     needed.retain(|acl| is_bounded(acl) && record::state(catalog, &link.id, &record::binding(acl)).is_none());
     let total = catalog.acls.get(&link.id).map_or(0, |record| record.acls.len());
-    if is_mass_removal(gone.len(), total, settings.delete_max_percent) {
+    if is_mass_removal(gone.len(), total, settings.mass_percent()) {
         gone.clear();
     }
     let before: BTreeMap<_, _> = gone.iter().map(|acl| (acl.clone(), AclState::Withheld)).collect();

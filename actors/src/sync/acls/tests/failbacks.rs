@@ -162,7 +162,7 @@ async fn a_withdrawn_pattern_leaves_a_topic_writable_until_the_failback_takes_it
         }
         world.settle().await;
         let expected = if is_abandoned { acls(&[EVERY_NARROWED, EVERY]) } else { acls(&[]) };
-        assert_eq!(world.destination.acls(), expected);
+        assert_eq!(world.without_parts(), expected);
     }
 }
 

@@ -256,3 +256,12 @@ impl World {
         panic!("the step does not end");
     }
 }
+
+impl World {
+    /// Returns the destination's ACLs without the DESCRIBE that stands in for each withheld WRITE.
+    fn without_parts(&self) -> BTreeSet<Acl> {
+        let mut acls = self.destination.acls();
+        acls.retain(|acl| acl.operation != kafka::api::acls::Operation::Describe);
+        acls
+    }
+}

@@ -19,18 +19,19 @@ async fn source_acls_are_written_and_recorded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_acl_is_kept_when_another_client_creates_it() {
+    let on_other_topic = "ALLOW User:a READ TOPIC LITERAL refunds *";
     let mut world = world(1, &[]);
-    world.source.set(&[READ]);
+    world.source.set(&[on_other_topic]);
     world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let found = world.round().await;
     assert!(found.errors.values().any(|error| error.detail.contains("42")), "{:?}", found.errors);
     assert_eq!(world.recorded(), []);
-    world.destination.set(&[READ]);
-    for at_source in [&[READ][..], &[], &[], &[]] {
+    world.destination.set(&[on_other_topic]);
+    for at_source in [&[on_other_topic][..], &[], &[], &[]] {
         world.source.set(at_source);
         world.round().await;
     }
-    assert_eq!(world.destination.acls(), acls(&[READ]));
+    assert_eq!(world.destination.acls(), acls(&[on_other_topic]));
 }
 
 #[tokio::test(start_paused = true)]

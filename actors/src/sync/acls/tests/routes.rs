@@ -55,16 +55,18 @@ async fn an_upstream_pattern_reaches_only_the_topics_that_come_from_there() {
         AclRecord { acls: [(record::binding(&acl(EVERY)), Withheld)].into(), ..AclRecord::default() };
     world.change(|catalog| drop(catalog.acls.insert(upstream, Arc::new(withheld))));
     world.settle().await;
-    assert_eq!(world.recorded(), [(acl(EVERY), Withheld)]);
+    let with_part =
+        |grant: &str| [(acl(grant), Withheld), (acl(&grant.replace("WRITE", "DESCRIBE")), Written)];
+    assert_eq!(world.recorded(), with_part(EVERY));
     world.add_mirrors(&["local"]);
     world.settle().await;
-    assert_eq!(world.recorded(), [(acl(EVERY_NARROWED), Withheld)]);
+    assert_eq!(world.recorded(), with_part(EVERY_NARROWED));
     let risks = format!("{:?}", world.sync.context.applied_link().expect("a link").risks);
     assert!(risks.contains("it would open topic 'local'"), "{risks}");
     world.source.set(&["ALLOW User:b WRITE TOPIC LITERAL local *"]);
     world.settle().await;
     assert!(world.recorded().contains(&(acl(EVERY), Withheld)), "the source grants the same");
-    assert_eq!(world.destination.acls(), acls(&[]));
+    assert_eq!(world.without_parts(), acls(&[]));
 }
 
 #[tokio::test(start_paused = true)]
