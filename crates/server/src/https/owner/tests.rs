@@ -12,18 +12,20 @@ const MAPPED: &str = "::ffff:127.0.0.1";
 
 /// Returns the client's and the server's end of a connection, or `None` if the machine lacks the address.
 async fn connect(listen: &str, dial: &str) -> Option<(TcpStream, TcpStream)> {
-    let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+    let ip = |text: &str| text.parse::<IpAddr>().expect("a loopback socket");
     let listener = TcpListener::bind((ip(listen), 0)).await.ok()?;
-    let client = TcpStream::connect((ip(dial), listener.local_addr().unwrap().port())).await.ok()?;
-    Some((client, listener.accept().await.unwrap().0))
+    let client = TcpStream::connect((ip(dial), listener.local_addr().expect("a loopback socket").port()))
+        .await
+        .ok()?;
+    Some((client, listener.accept().await.expect("a loopback socket").0))
 }
 
 fn addresses(accepted: &TcpStream) -> (SocketAddr, SocketAddr) {
-    (accepted.peer_addr().unwrap(), accepted.local_addr().unwrap())
+    (accepted.peer_addr().expect("a loopback socket"), accepted.local_addr().expect("a loopback socket"))
 }
 
 fn owner_in_tables((client, server): (SocketAddr, SocketAddr)) -> Option<u32> {
-    read_tables().unwrap().into_iter().find_map(|socket| socket.owner_as(client, server))
+    read_tables().expect("a loopback socket").into_iter().find_map(|socket| socket.owner_as(client, server))
 }
 
 #[tokio::test]
