@@ -83,6 +83,9 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
     let source = Authorizer::new(&lists.facts.source, &*at_source);
     let (facts, listed) = (&lists.facts, &lists.destination.acls);
     let mut plan = AccessInput { sync, catalog, link, facts, source: &source, listed }.plan();
+    if facts.has_all_acls {
+        plan.revoked_twins = revocations::twins(catalog, link, renamed);
+    }
     plan.has_own_grant = revocations::has_own_grant(&lists.source.acls, own_principals);
     plan.doubt = revocations::doubt(link, &lists.source.acls, own_principals).filter(|_| facts.has_all_acls);
     plan.findings.not_copied.extend(expanded.into_iter().take(EXAMPLES_MAX));

@@ -65,6 +65,8 @@ pub struct AclPlan {
     pub gone: BTreeSet<Acl>,
     /// The part of `gone` that the source itself had, and that the sync has not derived.
     pub revoked: BTreeSet<Acl>,
+    /// The revoked ACLs that both clusters had, and that stay the destination's own.
+    pub revoked_twins: BTreeSet<Acl>,
     /// The ACLs in `delete` that moved clients may depend on, each with the literal copies that must exist before.
     pub replaced: BTreeMap<Acl, BTreeSet<Acl>>,
     /// The reason why the source's list may be wrong.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::acls::ACL_CHANGES_MAX;
+use catalog::homes::OwnAcl;
 use catalog::{Action, Catalog, Feature, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 
@@ -33,13 +34,21 @@ pub fn doubt(
         .then_some("has lost Lockstep's own grants")
 }
 
+/// Returns the ACLs that the link has last listed in both clusters, and that the source lacks now.
+pub fn twins(catalog: &Catalog, link: &Link, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+    // The list does not change while the clients are away.
+    let own = link.homes.own.iter().filter(|_| !catalog.routes().has_moved_clients(link));
+    let shared = own.flat_map(|own| own.acls.iter()).filter(|(_, place)| **place == OwnAcl::InBoth);
+    shared.filter_map(|(acl, _)| from_binding(acl)).filter(|acl| !at_source.contains(acl)).collect()
+}
+
 /// Returns the commands that must precede the plan's deletions. A settled link needs none.
 pub fn commands(catalog: &Catalog, link: &Link, plan: &AclPlan, now_ms: i64) -> Vec<Action> {
     if !catalog.supports(Feature::SafeDefaults) {
         return Vec::new();
     }
     let known = &link.revocations;
-    let mut new = Vec::from_iter(plan.revoked.iter().map(binding));
+    let mut new = Vec::from_iter(plan.revoked.union(&plan.revoked_twins).map(binding));
     new.retain(|acl| known.acls.get(acl).is_none_or(|at_ms| now_ms - at_ms >= REFRESH_MS));
     let expects_own_grant = known.expects_own_grant || plan.has_own_grant;
     let command = |acls: &[_]| Action::RecordRevocations {

@@ -53,7 +53,7 @@ pub const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 pub const READ: i8 = 3;
 pub const WRITE: i8 = 4;
-const DESCRIBE: i8 = 8;
+pub const DESCRIBE: i8 = 8;
 pub const DENY: i8 = 2;
 pub const ALLOW: i8 = 3;
 

@@ -18,7 +18,7 @@ use crate::model::source_history::TopicPartition;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::scripted::stage::{Stage, batches};
 use crate::scenarios::scripted::steps::eventually;
-use crate::workload::acl_admin::{ALLOW, DENY, GROUP, LITERAL, READ, TOPIC, WRITE};
+use crate::workload::acl_admin::{ALLOW, DENY, DESCRIBE, GROUP, LITERAL, READ, TOPIC, WRITE};
 use crate::workload::offset_commit::commit;
 use crate::workload::producer::Producer;
 
@@ -218,6 +218,11 @@ impl<'a> Applications<'a> {
             }
             let mut wrong = &state.acls.clone().unwrap_or_default() ^ &self.acls;
             wrong.retain(|acl| takes_writes || acl.operation != WRITE || is_block(acl));
+            // A withheld WRITE leaves the DESCRIBE that it includes.
+            let is_part = |acl: &Acl| {
+                acl.operation == DESCRIBE && self.acls.contains(&Acl { operation: WRITE, ..acl.clone() })
+            };
+            wrong.retain(|acl| !is_part(acl));
             ensure!(wrong.is_empty(), "these ACLs are missing or left over at {side}: {wrong:?}");
             Ok(())
         })

@@ -28,7 +28,7 @@ pub fn findings(scope: &Scope<'_>, source: &ClusterFacts) -> Vec<Finding> {
         let acls = Vec::from_iter(times.iter().flat_map(|(_, acls)| acls));
         let time =
             humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(minute.unsigned_abs() * 60));
-        let when = if times.len() == 1 { "at" } else { "until" };
+        let when = if times.len() == 1 { "in the minute after" } else { "until a minute after" };
         let message =
             format!("{} lost {} {when} {time}: {}", source.label(), counted(acls.len(), "ACL"), named(&acls));
         Some(

@@ -65,6 +65,7 @@ async fn a_grant_of_both_clusters_ends_with_its_revocation_and_no_failover_bring
         node.east().revoke(grant);
         sleep(TWO_ROUNDS).await;
         assert!(!node.west().allows(Read, "orders"), "{grant}");
+        assert_eq!(node.doctor().await.matches("--add --allow-principal User:a").count(), 1, "{grant}");
         node.plan_and_run(OUT, "failover", json!({})).await;
         sleep(SETTLED).await;
         assert!(!node.west().allows(Read, "orders"), "{grant}");
