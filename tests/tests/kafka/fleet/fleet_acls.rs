@@ -32,7 +32,7 @@ const COPIED: [&str; 5] = [
     "ALLOW User:bob READ TOPIC LITERAL a *",
     "ALLOW User:bob READ TOPIC LITERAL b *",
     "ALLOW User:bob READ TOPIC LITERAL c *",
-    "ALLOW User:bob READ TOPIC PREFIXED log- *",
+    "ALLOW User:bob READ TOPIC PREFIXED c *",
     "ALLOW User:bob READ GROUP LITERAL * *",
 ];
 const WRITES_B: &str = "ALLOW User:bob WRITE TOPIC LITERAL b *";

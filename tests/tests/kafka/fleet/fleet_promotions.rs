@@ -189,6 +189,8 @@ impl Fixture {
         let reads = format!("ALLOW User:reader READ TOPIC LITERAL {topic} *");
         let writes = format!("ALLOW User:writer WRITE TOPIC LITERAL {topic} *");
         create_acls(&source, &[&reads, &writes])?;
+        let on_mirror = BTreeSet::from([reads.clone(), writes.replace("WRITE", "DESCRIBE")]);
+        let after_stop = BTreeSet::from([reads, writes]);
         let mut reader = RawReader::new(&destination)?;
         let begun = || mirrored(&mut reader, topic).map(|count| (count > WRITTEN).then_some(())).transpose();
         poll_until(MIRRORED_LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
@@ -197,7 +199,7 @@ impl Fixture {
         // A failover writes the withheld ACLs as they were recorded. They are recorded once the reader's ACL is synced.
         let synced = || {
             let left = self.snapshot(direction, topic).ok()?;
-            (left.committed_offsets == CommittedOffsets::from([(0, 20)]) && left.acls.len() == 1)
+            (left.committed_offsets == CommittedOffsets::from([(0, 20)]) && left.acls == on_mirror)
                 .then_some(())
         };
         poll_until(SYNCED_LIMIT, POLL, synced)
@@ -218,7 +220,7 @@ impl Fixture {
 
         let synced = poll_until(SYNCED_LIMIT, POLL, || {
             let left = self.snapshot(direction, topic).ok()?;
-            (left.committed_offsets == positions && left.acls.len() == 2).then_some(left)
+            (left.committed_offsets == positions && left.acls == after_stop).then_some(left)
         });
         let left = synced.with_context(|| {
             format!("its groups and ACLs aren't there: {:?}, {mirror}", self.snapshot(direction, topic))

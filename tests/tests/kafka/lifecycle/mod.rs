@@ -21,4 +21,4 @@ mod tool_topics;
 pub(crate) mod topic_policies;
 pub(crate) mod topics_gone;
 pub(crate) mod way_back;
-mod whole_link;
+pub(crate) mod whole_link;

@@ -79,7 +79,8 @@ impl Fixture {
             wait_caught_up(&mut old, &self.east, &self.west, (link, topic), LIMIT)?;
         }
         wait_until("the record has the withheld grant", LIMIT, || has(&self.plan("dr")?, &["User:shop"]))?;
-        self.wait_for_acls(&[WILDCARD, GUARD])?;
+        self.wait_for_acls(&[GUARD])?;
+        ensure!(!acls::acls(&self.west.bootstrap())?.contains(WILDCARD), "the tool may delete the mirrors");
         wait_until("the record has the held config", LIMIT, || has(&self.plan("dr")?, &["=LogAppendTime"]))?;
         old.kill9()?;
         write_keyed(&east, "orders", 0, 3)?;

@@ -17,10 +17,12 @@ use tests::load::create_topic;
 use tests::lockstep::node::Node;
 use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::Scenario;
+use tests::verify::wire::RawReader;
 use tests::{poll_until, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const CREATE: &str = "link create l --source east --destination west --all --config acl.sync.ms=1000";
+const ACCEPTS_EVERYBODY: &str = "acl.sync.accepted.readers=User:*";
 const ON_CLUSTER: &str = "ALLOW User:app IDEMPOTENT_WRITE CLUSTER LITERAL kafka-cluster *";
 
 #[test]
@@ -42,16 +44,23 @@ fn an_ordinary_lockstep_locks_nobody_out_and_names_its_grants() {
         wait_rounds(&case.node, "l", Task::Acls, 3)?;
         ensure!(acls::acls(&west)?.is_empty(), "west has first ACLs: {:?}", acls::acls(&west)?);
         ensure!(plan.contains("would lock Lockstep out") && plan.contains("topic 'orders'"), "{plan}");
+        wait_until("the mirror waits for readers with names", LIMIT, || {
+            let mirror = case.node.mirror_json("west", "l", "orders")?;
+            ensure!(mirror.to_string().contains(ACCEPTS_EVERYBODY), "{mirror:#}");
+            Ok(())
+        })?;
+        ensure!(RawReader::new(&west)?.log_end("orders", 0)? == 0, "everybody can read the records");
+        case.check_named_grants()?;
+
+        case.run(&format!("link update l --config {ACCEPTS_EVERYBODY}"))?;
         case.wait_active(&["orders", "early"])?;
+        case.run("link update l --delete-config acl.sync.accepted.readers")?;
         case.wait_protection("AT_RISK", "every user can read")?;
 
         let stop = case.run("mirror failover early --link l --yes --wait")?;
         ensure!(acls::acls(&west)?.is_empty() && stop.contains("stays open"), "{stop}");
 
-        let report = case.node.cli_output(&["doctor", "--link", "l"])?.stdout;
-        for part in ["ADMIN_WEST", "--allow-principal User:bob", "--topic orders"] {
-            ensure!(report.contains(part), "the doctor does not name {part}: {report}");
-        }
+        case.check_named_grants()?;
         acls::create(
             &west,
             &[
@@ -103,8 +112,12 @@ fn a_super_user_gives_each_topic_the_readers_of_its_source() {
 
         let local_grant = ["ALLOW User:alice READ TOPIC PREFIXED own *"];
         acls::create(&west, &local_grant)?;
-        case.wait_protection("AT_RISK", "User:alice can read topic 'owned'")?;
+        wait_rounds(&case.node, "l", Task::Acls, 2)?;
+        check_readable(&case.west, &["owned"], &[])?;
         case.run("link update l --config acl.sync.accepted.readers=User:alice")?;
+        wait_until("the accepted reader is admitted", LIMIT, || {
+            check_readable(&case.west, &["owned"], &["owned"])
+        })?;
         case.wait_protection("PARTIAL", "ACCESS_NOT_COPIED")?;
         acls::delete(&west, &local_grant)?;
 
@@ -165,6 +178,14 @@ impl Case {
         })
     }
 
+    fn check_named_grants(&self) -> Result<()> {
+        let report = self.node.cli_output(&["doctor", "--link", "l"])?.stdout;
+        for part in ["ADMIN_WEST", "--allow-principal User:bob", "--topic orders"] {
+            ensure!(report.contains(part), "the doctor does not name {part}: {report}");
+        }
+        Ok(())
+    }
+
     fn protection(&self) -> Result<Value> {
         Ok(self.node.get_json("/kafka/v3/clusters/west/links/l")?["protection"].take())
     }
@@ -181,7 +202,7 @@ impl Case {
     }
 }
 
-fn check_readable(kafka: &SecuredKafka, topics: &[&str], expected: &[&str]) -> Result<()> {
+pub(super) fn check_readable(kafka: &SecuredKafka, topics: &[&str], expected: &[&str]) -> Result<()> {
     let mut readable = Vec::new();
     for topic in topics {
         readable.extend(can_read(kafka, topic)?.then_some(*topic));
@@ -194,8 +215,8 @@ fn check_readable(kafka: &SecuredKafka, topics: &[&str], expected: &[&str]) -> R
     Ok(())
 }
 
-/// Returns whether the broker accepts a fetch of alice.
-fn can_read(kafka: &SecuredKafka, topic: &str) -> Result<bool> {
+/// Starts a consumer of alice at the topic's beginning.
+pub(super) fn start_reader(kafka: &SecuredKafka, topic: &str) -> Result<BaseConsumer> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", kafka.address("LOGIN"))
         .set("broker.address.family", "v4")
@@ -207,13 +228,19 @@ fn can_read(kafka: &SecuredKafka, topic: &str) -> Result<bool> {
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
         .create()?;
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_offset(topic, 0, Offset::Beginning)?;
+    consumer.assign(&partitions)?;
+    Ok(consumer)
+}
+
+/// Returns whether the broker accepts a fetch of alice.
+fn can_read(kafka: &SecuredKafka, topic: &str) -> Result<bool> {
+    let consumer = start_reader(kafka, topic)?;
     let metadata = consumer.fetch_metadata(Some(topic), LIMIT)?;
     if metadata.topics()[0].error().map(Into::into) == Some(TopicAuthorizationFailed) {
         return Ok(false);
     }
-    let mut partitions = TopicPartitionList::new();
-    partitions.add_partition_offset(topic, 0, Offset::Beginning)?;
-    consumer.assign(&partitions)?;
     let answer = poll_until(LIMIT, Duration::ZERO, || match consumer.poll(Duration::from_millis(100))? {
         Ok(_) | Err(rdkafka::error::KafkaError::PartitionEOF(_)) => Some(true),
         Err(error) => (error.rdkafka_error_code() == Some(TopicAuthorizationFailed)).then_some(false),

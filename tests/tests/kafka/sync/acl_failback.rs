@@ -31,6 +31,9 @@ const READS: &str = "ALLOW User:bob READ TOPIC LITERAL orders *";
 const REVOKED_EARLY: &str = "ALLOW User:carl READ TOPIC LITERAL orders *";
 const WRITES: &str = "ALLOW User:alice WRITE TOPIC LITERAL orders *";
 const WRITES_PREFIX: &str = "ALLOW User:dora WRITE TOPIC PREFIXED pay *";
+/// What a mirror has of the two withheld grants.
+const DESCRIBES: &str = "ALLOW User:alice DESCRIBE TOPIC LITERAL orders *";
+const DESCRIBES_PREFIX: &str = "ALLOW User:dora DESCRIBE TOPIC PREFIXED pay *";
 const DENIES_ALL: &str = "DENY User:* WRITE TOPIC LITERAL orders *";
 const DENIES_ONE: &str = "DENY User:eve WRITE TOPIC LITERAL payments *";
 
@@ -58,7 +61,11 @@ fn a_prefixed_grant_admits_producers_to_new_topics_and_never_to_a_mirror() {
         create_topic(&west, "organs", 1, &[])?;
         create(&east, &[SHOP, WIDE])?;
         TOPICS.iter().try_for_each(|topic| fixture.wait_mirrored(topic))?;
-        fixture.expect(&[SHOP, WIDE], &[])?;
+        let parts = [
+            "ALLOW User:alice DESCRIBE TOPIC PREFIXED pay *",
+            "ALLOW User:dora DESCRIBE TOPIC LITERAL orders *",
+        ];
+        fixture.expect(&[SHOP, WIDE], &parts)?;
         let plan = fixture.node.cli(&["link", "failover", FORWARD, "--dry-run", "--output", "json"])?;
         let result = fixture.node.cli(&["link", "failover", FORWARD, "--yes", "--wait"])?;
         scenario.note(&result);
@@ -79,7 +86,8 @@ fn a_prefixed_grant_admits_producers_to_new_topics_and_never_to_a_mirror() {
             "a topic has lost its producer"
         );
         fixture.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=1000"])?;
-        fixture.expect(&[SHOP, WIDE], &[ON_STOPPED, ON_NEW, WIDE_EXPANDED])
+        let part = "ALLOW User:alice DESCRIBE TOPIC LITERAL payroll *";
+        fixture.expect(&[SHOP, WIDE], &[ON_STOPPED, ON_NEW, WIDE_EXPANDED, part])
     });
 }
 
@@ -126,7 +134,8 @@ impl Fixture {
         for topic in TOPICS {
             self.wait_mirrored(topic)?;
         }
-        self.expect(&granted, &[READS, REVOKED_EARLY]).context("west mirrors east")?;
+        self.expect(&granted, &[READS, REVOKED_EARLY, DESCRIBES, DESCRIBES_PREFIX])
+            .context("west mirrors east")?;
 
         self.mirror(&["failover", "orders", "payments"], FORWARD)?;
         delete(&east, &[REVOKED_EARLY])?;
@@ -138,10 +147,10 @@ impl Fixture {
         self.expect(granted, &stopped).context("east mirrors west")?;
 
         self.mirror(&["reverse-and-start", "orders", "payments"], BACK)?;
-        self.expect(granted, &[READS]).context("west mirrors east again")?;
+        self.expect(granted, &[READS, DESCRIBES, DESCRIBES_PREFIX]).context("west mirrors east again")?;
         ensure!(!self.can_write("orders")?, "a client wrote to the mirror");
         delete(&east, &[READS, WRITES_PREFIX])?;
-        self.expect(&[WRITES], &[]).context("the permissions are revoked")
+        self.expect(&[WRITES], &[DESCRIBES]).context("the permissions are revoked")
     }
 
     fn reports_a_copied_deny(&self) -> Result<()> {
@@ -156,7 +165,7 @@ impl Fixture {
         .with_context(|| format!("the dry run names no DENY: {:?}", dry_run()))?;
         self.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=1000"])?;
         let all = [WRITES, DENIES_ALL, DENIES_ONE];
-        self.expect(&all, &all[1..])?;
+        self.expect(&all, &[DESCRIBES, DENIES_ALL, DENIES_ONE])?;
         self.expect_only_orders_denied().context("before the promotion")?;
         let promoted = self
             .node

@@ -1,5 +1,5 @@
 //! Tests ACL sync. ACLs of every kind are copied. Lockstep never changes its own ACLs, deletes nothing after
-//! a denied read, and by default keeps ACLs that others wrote. ACLs that allow writes to a mirror topic are
+//! a denied read, and by default keeps ACLs that only others wrote. ACLs that allow writes to a mirror topic are
 //! copied only when the mirror stops.
 
 use std::fs;
@@ -55,6 +55,10 @@ const COPIED: [&str; 9] = [
 const WRITES_ORDERS: &str = "ALLOW User:bob WRITE TOPIC LITERAL orders *";
 const WRITES_PAYMENTS: &str = "ALLOW User:bob WRITE TOPIC LITERAL payments *";
 const WRITES_ALL: &str = "ALLOW User:dora ALL TOPIC LITERAL * *";
+/// What the withheld grants allow besides changes.
+const PART_OF_PAYMENTS: &str = "ALLOW User:bob DESCRIBE TOPIC LITERAL payments *";
+const PARTS_OF_ALL: [&str; 2] =
+    ["ALLOW User:dora READ TOPIC LITERAL * *", "ALLOW User:dora DESCRIBE_CONFIGS TOPIC LITERAL * *"];
 const JUST_NOW: &str = "ALLOW User:fresh WRITE TOPIC LITERAL orders *";
 const BY_HAND: &str = "ALLOW User:eve READ TOPIC LITERAL orders *";
 const BY_HAND_ELSEWHERE: &str = "ALLOW User:eve READ TOPIC LITERAL elsewhere *";
@@ -132,17 +136,18 @@ impl Fixture {
 
         self.node.set_link_configs(LINK, &[("acl.filters", EVERYTHING)])?;
         self.wanted.extend(COPIED.map(str::to_owned));
+        self.wanted.extend(PARTS_OF_ALL.into_iter().chain([PART_OF_PAYMENTS]).map(str::to_owned));
         self.wait_destination_acls()?;
         let withheld = ["withheld until the promotion or failover", "User:bob WRITE", "User:dora ALL"];
         self.wait_task_output(&[&["AclSync", "ACTIVE"][..], &withheld].concat())?;
         self.follows_changes()?;
         self.deletes_nothing_after_a_denied_read()?;
         self.remembers_what_it_wrote()?;
-        self.leaves_what_others_wrote()?;
+        self.adopts_only_shared_grants_on_mirrors()?;
         self.needs_confirmation_for_mass_deletion()?;
         self.copies_write_acls_when_a_mirror_stops()?;
         self.deletes_foreign_acls_when_configured()?;
-        self.deletes_nothing_when_a_mirror_was_failed_over()?;
+        self.keeps_the_acls_of_moved_users()?;
         self.applies_the_link_prefix()?;
         self.node.sigterm()
     }
@@ -191,11 +196,16 @@ impl Fixture {
         self.wait_destination_acls().context("started again")
     }
 
-    /// Checks that the sync keeps ACLs that others created, even if the source has and then deletes the same ACL.
-    fn leaves_what_others_wrote(&mut self) -> Result<()> {
-        self.create_at_source(&[BY_HAND])?;
+    /// The source gets and loses two ACLs that others have created at the destination. Only one covers a mirror.
+    fn adopts_only_shared_grants_on_mirrors(&mut self) -> Result<()> {
+        self.create_at_source(&[BY_HAND, BY_HAND_ELSEWHERE])?;
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
-        self.delete_at_source(BY_HAND)?;
+        delete(&self.east.cluster.bootstrap(), &[BY_HAND, BY_HAND_ELSEWHERE])?;
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
+        self.wanted.remove(BY_HAND);
+        self.wait_destination_acls().context("both clusters had it")?;
+        create(&self.west.cluster.bootstrap(), &[BY_HAND])?;
+        self.wanted.insert(BY_HAND.to_owned());
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("by hand")
     }
@@ -222,8 +232,9 @@ impl Fixture {
         self.wait_destination_acls().context("its mirror is deleted, and it stays an ordinary topic")
     }
 
-    /// A mass deletion needs confirmation, because it may result from an incorrect ACL listing.
+    /// With a limit, a mass deletion needs confirmation.
     fn needs_confirmation_for_mass_deletion(&mut self) -> Result<()> {
+        self.node.set_link_configs(LINK, &[("acl.sync.delete.max.percent", "50")])?;
         let many: Vec<String> =
             (0..40).map(|i| format!("ALLOW User:bob READ GROUP LITERAL many-{i} *")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -254,7 +265,7 @@ impl Fixture {
         self.node.set_link_configs(LINK, &[("acl.sync.mode", "owned")])
     }
 
-    fn deletes_nothing_when_a_mirror_was_failed_over(&mut self) -> Result<()> {
+    fn keeps_the_acls_of_moved_users(&mut self) -> Result<()> {
         self.east.cluster.kill(1)?;
         self.node.cli(&["mirror", "failover", "payments", "--link", LINK, "--yes", "--wait"])?;
         let found = acls(&self.west.cluster.bootstrap())?;
@@ -262,10 +273,12 @@ impl Fixture {
             ensure!(found.contains(text), "STOPPED, and {text} isn't there: {found:#?}");
             self.wanted.insert(text.to_owned());
         }
+        self.wanted.retain(|acl| !PARTS_OF_ALL.contains(&acl.as_str()));
         self.wait_destination_acls().context("the source is down")?;
         self.east.cluster.restart(1)?;
+        self.wanted.remove(PART_OF_PAYMENTS);
         self.delete_at_source("ALLOW User:bob WRITE TOPIC LITERAL other *")?;
-        self.wait_task_output(&["a mirror of the link was failed over"])?;
+        self.wait_task_output(&["its user may have moved with a stopped topic"])?;
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("nothing is deleted")
     }
@@ -289,6 +302,8 @@ impl Fixture {
         self.wanted.insert("ALLOW User:dora ALL TOPIC LITERAL payments *".to_owned());
         self.node.cli(&["link", "update", "copies", "--config", filters])?;
         self.wanted.insert("ALLOW User:gina READ TOPIC PREFIXED copy.or *".to_owned());
+        let part = "ALLOW User:gina DESCRIBE TOPIC PREFIXED copy. *";
+        self.wanted.insert(part.to_owned());
         self.wait_destination_acls().context("no right to a topic that isn't the link's")?;
         let is_active = || {
             let mirror = self.node.mirror_json("west", "copies", "copy.orders").ok()?;
@@ -297,6 +312,7 @@ impl Fixture {
         poll_until(LIMIT, POLL, is_active).context("not ACTIVE")?;
         self.node.cli(&["mirror", "promote", "copy.orders", "--link", "copies", "--yes", "--wait"])?;
         self.wanted.insert("ALLOW User:gina WRITE TOPIC PREFIXED copy. *".to_owned());
+        self.wanted.remove(part);
         self.wait_destination_acls().context("the mirror has stopped")
     }
 

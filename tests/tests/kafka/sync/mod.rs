@@ -1,5 +1,6 @@
 //! Tests of the sync tasks: ACLs, topic configs, committed offsets, log start offsets and missed tombstones.
 
+mod access_rule;
 mod acl_access;
 pub(crate) mod acl_failback;
 pub(crate) mod acl_sync;

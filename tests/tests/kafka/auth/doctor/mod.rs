@@ -125,9 +125,13 @@ fn missing_permissions(fixture: &Fixture) -> Result<()> {
 }
 
 fn other_writers(fixture: &Fixture) -> Result<()> {
-    acls::create(&fixture.west.cluster.bootstrap(), &["ALLOW User:app READ TOPIC PREFIXED ord *"])?;
-    fixture.finding(WHOLE_LINK, "User:app can read topic 'orders'")?;
+    // The mirror would deny a reader with a name.
+    let everybody = ["ALLOW User:* READ TOPIC PREFIXED ord *"];
+    acls::create(&fixture.west.cluster.bootstrap(), &everybody)?;
+    fixture.finding(WHOLE_LINK, "User:* can read topic 'orders'")?;
+    acls::delete(&fixture.west.cluster.bootstrap(), &everybody)?;
     acls::create(&fixture.east.cluster.bootstrap(), &["ALLOW User:app READ TOPIC LITERAL orders *"])?;
+    acls::create(&fixture.west.cluster.bootstrap(), &["ALLOW User:app READ TOPIC PREFIXED ord *"])?;
     // A read-only mirror would deny the writer before the doctor sees it.
     fixture.cli(&["link", "update", LINK, "--config", "mirror.read.only=false"])?;
     for acl in ["ALLOW User:app WRITE TOPIC LITERAL orders *", "ALLOW User:app ALL TOPIC PREFIXED ord *"] {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::access::{self, Rights};
 use super::clients::{self, View};
 use super::judge::{self, Occasion};
-use super::names::{CASHIER, FUTURE_TOPICS, USERS};
+use super::names::{FUTURE_TOPICS, USERS};
 use super::operator::{items, text};
 use super::site::Site;
 use super::{Company, EAST, LIMIT};
@@ -131,7 +131,7 @@ impl Company {
         // Write access arrives only with a move.
         let readers = |site| {
             let mut rights = self.rights(site)?;
-            rights.retain(|right| right.operation == "READ" && right.user != CASHIER);
+            rights.retain(|right| right.operation == "READ");
             anyhow::Ok(rights)
         };
         let before = readers(self.active())?;

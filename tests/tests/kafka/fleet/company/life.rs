@@ -32,7 +32,7 @@ impl Company {
     pub fn create_past(&mut self) -> Result<()> {
         let [east, west] = &self.sites;
         east.grant(&[&SOURCE_GRANTS[..], &LASTING_GRANTS, &EAST_GRANTS, &self.past.grants].concat())?;
-        self.explanations.granted[EAST].extend(&self.past.grants);
+        self.granted[EAST].extend(&self.past.grants);
         if self.past.authorizers[WEST] != Authorizer::WithoutAcls {
             west.grant(&[&DESTINATION_GRANTS[..], &WEST_GRANTS, &[STANDBY_GRANT]].concat())?;
         }
@@ -280,7 +280,7 @@ impl Company {
         if exists {
             self.ledger.revoked_grants.insert(grant);
         } else {
-            self.explanations.granted[self.active].insert(grant);
+            self.granted[self.active].insert(grant);
         }
         self.active().set_grants(&[grant], !exists)
     }

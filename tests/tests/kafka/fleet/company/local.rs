@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use serde_json::Value;
 
 use super::access::{self, CLUSTER, Right, Rights};
 use super::clients::View;
-use super::judge::messages;
 use super::names::{
-    ADMIN, ARCHIVE, AUDITOR, CHANGING_GRANTS, LOCAL_TOPIC, LOCAL_USER, MONITOR, Name, TWIN_TOPIC, USERS,
-    WEST_GRANTS, acls_of,
+    ADMIN, ARCHIVE, AUDITOR, LOCAL_TOPIC, LOCAL_USER, MONITOR, Name, TWIN_TOPIC, USERS, WEST_GRANTS, acls_of,
 };
 use super::script::Authorizer;
 use super::{Company, EAST, WEST};
@@ -18,26 +15,9 @@ use super::{Company, EAST, WEST};
 /// The topics of each cluster that no link may fill or open, and the user who reads and writes them.
 const OWN: [(&[Name], Name); 2] = [(&[TWIN_TOPIC], MONITOR), (&[TWIN_TOPIC, LOCAL_TOPIC], LOCAL_USER)];
 
-/// What explains a change to a cluster's own topics.
-#[derive(Default)]
-pub struct Explanations {
-    /// Every text of the plans that the operator has read.
-    plans: BTreeSet<String>,
-    /// The changing grants that an administrator has ever made in each cluster.
-    pub granted: [BTreeSet<Name>; 2],
-}
-
-impl Explanations {
-    pub fn add_plan(&mut self, plan: &Value) {
-        self.plans.extend(messages(plan).into_iter().map(str::to_owned));
-    }
-
-    /// Only a pattern may open a cluster's own topic.
-    fn explain_gain(&self, site: usize, right: &Right) -> bool {
-        let covers = |grant: &Name| grant.starts_with("ALLOW") && right.pattern_in(grant).is_some();
-        self.granted[site].iter().any(covers)
-            || (CHANGING_GRANTS.iter().any(covers) && self.plans.iter().any(|text| right.is_named_in(text)))
-    }
+/// Returns whether one of the grants that an administrator has made in the topic's own cluster gives the right.
+fn is_granted(granted: &BTreeSet<Name>, right: &Right) -> bool {
+    granted.iter().any(|grant| grant.starts_with("ALLOW") && right.pattern_in(grant).is_some())
 }
 
 impl Company {
@@ -62,8 +42,8 @@ impl Company {
         Ok(findings)
     }
 
-    /// Reports the access that a link has given to a cluster's own topics, unless a plan names it.
-    pub fn opened_topics(&mut self) -> Result<Vec<String>> {
+    /// Reports the access that a link has given to a cluster's own topics.
+    pub fn opened_topics(&self) -> Result<Vec<String>> {
         let mut gains = Vec::new();
         for (index, (topics, owner)) in OWN.into_iter().enumerate() {
             if self.past.authorizers[index] == Authorizer::WithoutAcls {
@@ -74,18 +54,9 @@ impl Company {
             let found = access::rights(&self.sites[index], &users, topics)?.into_iter();
             gains.extend(found.filter(|right| topics.contains(&right.resource)).map(|right| (index, right)));
         }
-        gains.retain(|(site, right)| !self.explanations.explain_gain(*site, right));
-        if !gains.is_empty() {
-            // The source can grant a pattern at any time, and only the plan of the next move can name it.
-            let plan = self.ask(&format!("link failover {} --dry-run", self.link()))?;
-            self.explanations.add_plan(&plan);
-            gains.retain(|(site, right)| !self.explanations.explain_gain(*site, right));
-        }
+        gains.retain(|(site, right)| !is_granted(&self.granted[*site], right));
         let finding = |(site, Right { user, operation, resource }): (usize, Right)| {
-            format!(
-                "{user} gains {operation} on {}'s own {resource}, and no plan says so",
-                self.sites[site].name
-            )
+            format!("{user} gains {operation} on {}'s own {resource}", self.sites[site].name)
         };
         Ok(gains.into_iter().map(finding).collect())
     }
@@ -113,12 +84,10 @@ impl Company {
 }
 
 #[test]
-fn a_plan_explains_only_a_gain_through_a_pattern() {
-    let mut explanations = Explanations::default();
+fn only_an_administrators_grant_to_that_user_explains_a_gain() {
     let gain = |user| Right { user, operation: "READ", resource: TWIN_TOPIC };
-    assert!(!explanations.explain_gain(WEST, &gain("analyst")));
-    explanations
-        .add_plan(&serde_json::json!(["User:analyst may read 'metrics'", "User:monitor may read 'metrics'"]));
-    assert!(explanations.explain_gain(WEST, &gain("analyst")));
-    assert!(!explanations.explain_gain(WEST, &gain(MONITOR)));
+    let granted = BTreeSet::from(["ALLOW User:analyst READ TOPIC LITERAL *"]);
+    assert!(is_granted(&granted, &gain("analyst")));
+    assert!(!is_granted(&granted, &gain(MONITOR)));
+    assert!(!is_granted(&BTreeSet::new(), &gain("analyst")));
 }

@@ -67,8 +67,6 @@ impl Company {
         let standby = self.standby().name;
         self.run(&format!("cluster create {standby} --config {}", self.login_file(standby)))?;
         let command = format!("link recover {} --destination {standby}", self.link());
-        let plan = self.ask(&format!("{command} --dry-run"))?;
-        self.explanations.add_plan(&plan);
         self.run(&format!("{command} --yes"))
     }
 

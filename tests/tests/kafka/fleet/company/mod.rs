@@ -40,7 +40,6 @@ use tests::support::scenario::{STEPS_VARIABLE, Scenario};
 use self::careless::EarlyReader;
 use self::clients::Record;
 use self::ledger::Ledger;
-use self::local::Explanations;
 use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, ORDERS, SHOP, is_compacted};
 use self::script::{Generator, Past, Role, Step, Third, parse_numbers};
 use self::shop::Shop;
@@ -126,7 +125,8 @@ pub struct Company {
     findings: Vec<String>,
     /// The records of the topics that belong to each cluster.
     local_records: [Vec<Record>; 2],
-    explanations: Explanations,
+    /// The changing grants that an administrator has ever made in each cluster.
+    granted: [BTreeSet<Name>; 2],
     empty_topics: BTreeSet<Name>,
     /// The number that makes the next value unique.
     serial: Cell<u64>,
@@ -157,7 +157,7 @@ impl Company {
             ledger: Ledger::default(),
             findings: Vec::new(),
             local_records: Default::default(),
-            explanations: Explanations::default(),
+            granted: Default::default(),
             empty_topics: BTreeSet::new(),
             serial: Cell::new(0),
         };

@@ -275,7 +275,6 @@ impl Company {
             );
         }
         self.findings.extend(findings);
-        self.explanations.add_plan(plan);
         Ok(())
     }
 }

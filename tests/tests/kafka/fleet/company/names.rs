@@ -50,7 +50,7 @@ pub const AUDITOR: Name = "auditor";
 /// This user administers the hub's other site.
 pub const PARTNER: Name = "partner";
 pub const SHOP: Name = "shop";
-/// This user has ALL on its topics, which the ACL sync withholds until a stop.
+/// This user has ALL on its topics, of which a mirror allows only reading.
 pub const CASHIER: Name = "cashier";
 pub const USERS: [Name; 5] = [SHOP, CASHIER, "analyst", "feeder", "intern"];
 /// These users get their SCRAM credentials later, and only in the active cluster.

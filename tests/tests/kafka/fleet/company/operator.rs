@@ -90,8 +90,6 @@ impl Company {
         if self.past.has_high_offsets {
             command += " --prepare";
         }
-        let plan = self.ask(&format!("{command} --dry-run"))?;
-        self.explanations.add_plan(&plan);
         self.run(&command)?;
         self.prepare_after(&command)
     }

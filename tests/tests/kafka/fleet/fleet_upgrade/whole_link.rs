@@ -193,7 +193,9 @@ impl Fixture {
         wait_until("west has everything, and the link is PROTECTED", LIMIT, || {
             let protection = self.protection()?;
             ensure!(protection["level"] == "PROTECTED", "{protection:#}");
-            let found = acls::acls(&self.west.kafka.bootstrap())?;
+            let mut found = acls::acls(&self.west.kafka.bootstrap())?;
+            // Only the new version gives the mirror this part of the withheld grant.
+            found.remove(&WRITE_GRANT.replace("WRITE", "DESCRIBE"));
             let wanted = Acls::from_iter(self.topics.last().map(|topic| read_grant(topic)));
             ensure!(found == wanted, "west has the ACLs {found:?}");
             self.check_equal()

@@ -64,9 +64,9 @@ fn an_early_reader_that_assigns_its_partitions_receives_no_filler() {
         let fixture = Fixture::start(scenario.directory(), 1, false)?;
         for kafka in [&fixture.east, &fixture.west] {
             acls::create(&kafka.cluster.bootstrap(), &LOCKSTEP_ACLS)?;
+            acls::create(&kafka.cluster.bootstrap(), &["ALLOW User:alice READ TOPIC LITERAL * *"])?;
             fixture.register_with_login(kafka)?;
         }
-        acls::create(&fixture.west.cluster.bootstrap(), &["ALLOW User:alice READ TOPIC LITERAL * *"])?;
         let starts = [("short", 20_000), ("long", 30_000_000)];
         for (topic, start) in starts {
             fixture.east.cluster.prepare_directory(topic, 0, start)?;

@@ -3,7 +3,7 @@
 mod client_access;
 mod cut_over;
 mod defaults;
-mod fixture;
+pub(crate) mod fixture;
 mod hidden_names;
 mod producer;
 mod read_only;

@@ -314,7 +314,9 @@ impl Journey {
         check_acls(&fixture.east, "", &expected.acls)?;
         // West keeps only the write access that was granted there.
         let withheld = BTreeSet::from([write_access(ORDERS), WRITES_PAYMENTS.to_owned()]);
-        wait_acls(&fixture.west, "ALLOW", &(&expected.acls - &withheld))?;
+        let mut in_west = &expected.acls - &withheld;
+        in_west.extend(withheld.iter().map(|acl| acl.replace("WRITE", "DESCRIBE")));
+        wait_acls(&fixture.west, "ALLOW", &in_west)?;
         check_acls(&fixture.west, "DENY User:*", &Acls::new())?;
         check_denied(&fixture.west, trip.away_topic)?;
         check_denied(&fixture.west, ORDERS)?;

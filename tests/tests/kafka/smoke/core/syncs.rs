@@ -12,6 +12,8 @@ use super::records::CODECS;
 pub const GROUP: &str = "readers";
 /// The destination gets this ACL only when the mirror stops.
 pub const WRITE_ACL: &str = "ALLOW User:writer WRITE TOPIC LITERAL codecs *";
+/// The mirror has this part of [`WRITE_ACL`] meanwhile.
+const WRITERS_PART: &str = "ALLOW User:writer DESCRIBE TOPIC LITERAL codecs *";
 const READ_ACLS: [&str; 3] = [
     "ALLOW User:former READ TOPIC LITERAL codecs *",
     "ALLOW User:reader READ TOPIC LITERAL codecs *",
@@ -45,7 +47,7 @@ pub fn check_committed_offsets(fixture: &mut Fixture) -> Result<()> {
 
 pub fn check_acls(fixture: &mut Fixture) -> Result<()> {
     let wait_for_exactly = |wanted: &[&str]| {
-        let wanted: Acls = wanted.iter().map(ToString::to_string).collect();
+        let wanted: Acls = wanted.iter().chain(&[WRITERS_PART]).map(ToString::to_string).collect();
         fixture.wait_until(&format!("the destination has exactly the ACLs {wanted:?}"), || {
             let found = acls::acls(&fixture.destination())?;
             ensure!(found == wanted, "it has {found:?}");
