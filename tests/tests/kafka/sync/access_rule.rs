@@ -2,6 +2,7 @@
 //!
 //! The link has default settings, Lockstep is no super user, and the judge is a consumer that signs in as alice.
 
+use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -72,18 +73,16 @@ fn link_beside_a_wide_reader(fixture: &Fixture) -> Result<()> {
     [&fixture.east, &fixture.west].into_iter().try_for_each(|kafka| fixture.register_with_login(kafka))?;
     let west = &fixture.west;
     thread::scope(|scope| {
+        let (running, stopped) = mpsc::channel::<()>();
         let reader = scope.spawn(move || {
-            wait_until("the secret records are mirrored", LIMIT, || {
-                let end = RawReader::new(&west.cluster.bootstrap())?.log_end(SECRET, 0);
+            while stopped.try_recv() == Err(TryRecvError::Empty) {
                 let (consumer, began) = (start_reader(west, SECRET)?, Instant::now());
                 while began.elapsed() < Duration::from_millis(500) {
-                    if let Some(Ok(_)) = consumer.poll(Duration::from_millis(50)) {
-                        return Ok(true);
-                    }
+                    let has_read = matches!(consumer.poll(Duration::from_millis(50)), Some(Ok(_)));
+                    ensure!(!has_read, "alice has read a record of {SECRET}");
                 }
-                ensure!(end? == i64::from(RECORDS), "the mirror is behind");
-                Ok(false)
-            })
+            }
+            Ok(())
         });
         fixture.cli(&[
             "link",
@@ -95,9 +94,14 @@ fn link_beside_a_wide_reader(fixture: &Fixture) -> Result<()> {
             "west",
             "--all",
         ])?;
-        let has_read = reader.join().map_err(|_| anyhow!("the reader has panicked"))??;
-        ensure!(!has_read, "alice has read a record of {SECRET}");
-        fixture.wait_active(FORWARD, &MIRRORS)
+        fixture.wait_active(FORWARD, &MIRRORS)?;
+        wait_until("the secret records are mirrored", LIMIT, || {
+            let end = RawReader::new(&west.cluster.bootstrap())?.log_end(SECRET, 0)?;
+            ensure!(end == i64::from(RECORDS), "the mirror ends at {end}");
+            Ok(())
+        })?;
+        drop(running);
+        reader.join().map_err(|_| anyhow!("the reader has panicked"))?
     })
 }
 

@@ -17,7 +17,6 @@ use tests::load::create_topic;
 use tests::lockstep::node::Node;
 use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::Scenario;
-use tests::verify::wire::RawReader;
 use tests::{poll_until, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -49,7 +48,7 @@ fn an_ordinary_lockstep_locks_nobody_out_and_names_its_grants() {
             ensure!(mirror.to_string().contains(ACCEPTS_EVERYBODY), "{mirror:#}");
             Ok(())
         })?;
-        ensure!(RawReader::new(&west)?.log_end("orders", 0)? == 0, "everybody can read the records");
+        ensure!(!topic_names(&west)?.iter().any(|name| name == "orders"), "west has an open mirror");
         case.check_named_grants()?;
 
         case.run(&format!("link update l --config {ACCEPTS_EVERYBODY}"))?;
