@@ -116,7 +116,7 @@ fn restore_as_printed(fixture: &Fixture) -> Result<()> {
     let report = fixture.json(&["doctor", "--link", FORWARD.name])?;
     let findings = report["findings"].as_array().into_iter().flatten();
     let commands = findings.filter_map(|finding| finding["commands"].as_array()).flatten().map(text);
-    for (index, command) in commands.enumerate() {
+    for (index, command) in commands.filter(|command| command.starts_with("kafka-acls")).enumerate() {
         let command = command.replace('\'', "");
         let words = Vec::from_iter(command.split(' '));
         let is_for_east =

@@ -61,7 +61,8 @@ const PARTS_OF_ALL: [&str; 2] =
     ["ALLOW User:dora READ TOPIC LITERAL * *", "ALLOW User:dora DESCRIBE_CONFIGS TOPIC LITERAL * *"];
 const JUST_NOW: &str = "ALLOW User:fresh WRITE TOPIC LITERAL orders *";
 const BY_HAND: &str = "ALLOW User:eve READ TOPIC LITERAL orders *";
-const BY_HAND_ELSEWHERE: &str = "ALLOW User:eve READ TOPIC LITERAL elsewhere *";
+/// This user has no grant on a mirror, and so does not move with one.
+const BY_HAND_ELSEWHERE: &str = "ALLOW User:fred READ TOPIC LITERAL elsewhere *";
 
 #[test]
 fn destination_acls_follow_the_source() {
@@ -242,7 +243,7 @@ impl Fixture {
         self.wanted.extend(many.iter().map(ToString::to_string));
         self.wait_destination_acls()?;
         delete(&self.east.cluster.bootstrap(), &many)?;
-        self.wait_task_output(&["no longer", "raise acl.sync.delete.max.percent"])?;
+        self.wait_task_output(&["no longer", "acl.sync.delete.max.percent=100"])?;
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("the deletion is not confirmed")?;
         self.node.set_link_configs(LINK, &[("acl.sync.delete.max.percent", "100")])?;
@@ -254,7 +255,7 @@ impl Fixture {
         let update = ["link", "update", LINK, "--config", "acl.sync.mode=mirror"];
         let unasked = self.node.cli_output(&update)?;
         ensure!(!unasked.status.success() && unasked.stderr.contains("--yes"), "{}", unasked.stderr);
-        let would = "AclSync would delete ALLOW User:eve READ on TOPIC LITERAL 'elsewhere' from *";
+        let would = "AclSync would delete ALLOW User:fred READ on TOPIC LITERAL 'elsewhere' from *";
         let lines: Vec<&str> = unasked.stderr.lines().filter(|line| line.contains("would delete")).collect();
         ensure!(lines.len() == 1 && lines[0].ends_with(would), "{}", unasked.stderr);
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
