@@ -231,15 +231,28 @@ impl<'a> ReaderInput<'a> {
     /// Returns true if both clusters had the grant, or if it is the source's. Any other reader may be the destination's name for
     /// a client that moves.
     fn is_revoked(self, mirror: &MirrorTopic, grant: &Acl) -> bool {
-        let listed = self.link.homes.own.as_ref().and_then(|own| own.acls.get(&binding(grant)));
         let is_copy = !self.listed.contains(grant) || self.follows_source(grant);
-        (listed == Some(&OwnAcl::InBoth) || is_copy) && !self.is_home_of(mirror)
+        (self.was_in_both(grant) || is_copy) && !self.is_home_of(mirror)
+    }
+
+    fn was_in_both(self, grant: &Acl) -> bool {
+        let key = binding(grant);
+        self.link.homes.own.as_ref().is_some_and(|own| own.acls.get(&key) == Some(&OwnAcl::InBoth))
+            || self.link.revocations.acls.contains_key(&key)
     }
 
     fn is_obsolete(self, denied: &DeniedWriter, mirror: &MirrorTopic, exported: &BTreeSet<Acl>) -> bool {
+        // The link forgets a revocation, and the revoked grant must not then count as one that names the reader.
+        let is_admitted = match denied.denial {
+            Denial::RevokedReads => {
+                self.settings.accepts_reader(&denied.principal)
+                    || !self.refuses(mirror, &denied.principal, Read)
+            }
+            _ => !self.is_new_reader(mirror, &denied.principal, exported),
+        };
         // Without another ACL, a DENY would lock everybody out of an open cluster's topic.
         self.destination.may_be_open(&topic(&mirror.name))
-            || !self.is_new_reader(mirror, &denied.principal, exported)
+            || is_admitted
             || (denied.denial == Denial::Describes && !self.refuses(mirror, &denied.principal, Describe))
     }
 
@@ -250,6 +263,7 @@ impl<'a> ReaderInput<'a> {
                 && is_literal_for(acl, &mirror.name)
                 && grants_read(acl)
                 && self.is_local(acl)
+                && !self.was_in_both(acl)
                 && !(self.was_source(mirror) && exported.contains(acl))
         };
         !self.settings.accepts_reader(principal)

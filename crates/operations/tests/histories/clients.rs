@@ -1,8 +1,10 @@
 //! Plays what applications and their administrators do in the clusters.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use access_rules::fixture::acl;
+use catalog::Link;
 use kafka::api::acls::{Acl, Operation, Permission};
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
@@ -253,11 +255,13 @@ impl World {
         let home = stream.and_then(|stream| self.homes.get(&stream)).map(|home| home.0);
         // A tool may have created the grant in the standby too.
         if matches!(rule, Rule::Read(_)) && self.edges == [Edge(rule.owner(), Site::West, Kind::Plain)] {
-            let mirrors = self.running_links().into_iter().flat_map(|link| running(&link));
-            if mirrors
-                .into_iter()
-                .any(|mirror| mirror.name == acl.resource_name && mirror.former_source.is_none())
-            {
+            let is_first_copy = |link: &Arc<Link>| {
+                let routes = self.fleet.catalog.routes();
+                running(link)
+                    .iter()
+                    .any(|mirror| mirror.name == acl.resource_name && !routes.leads_home(link, mirror))
+            };
+            if self.running_links().iter().any(is_first_copy) {
                 sites.remove(&Site::West);
             }
         }

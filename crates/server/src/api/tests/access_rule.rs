@@ -74,6 +74,23 @@ async fn a_grant_of_both_clusters_ends_with_its_revocation_and_no_failover_bring
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_grant_from_the_time_at_the_standby_ends_there_with_its_revocation_at_home() {
+    let node = TestNode::with_acls(&[], &[]).await;
+    node.link_east_west(&["orders"]).await;
+    node.plan_and_run(OUT, "promote", json!({"reverse": true})).await;
+    node.west().grant(&[READS_ORDERS]);
+    sleep(SETTLED).await;
+    node.plan_and_run("clusters/east/links/east-west-back", "promote", json!({"reverse": true})).await;
+    sleep(SETTLED).await;
+    assert!(node.east().allows(Read, "orders") && node.west().allows(Read, "orders"));
+    node.east().revoke(READS_ORDERS);
+    for time in [TWO_ROUNDS, SETTLED] {
+        sleep(time).await;
+        assert!(!node.west().allows(Read, "orders"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_revocations_arrive_unless_the_list_is_empty_and_doctor_can_undo_both() {
     let reads = (0..31).map(|number| format!("ALLOW User:a READ GROUP LITERAL g{number} *"));
     let grants = Vec::from_iter(reads.chain(["ALLOW User:a ALL TOPIC LITERAL orders *".to_owned()]));
