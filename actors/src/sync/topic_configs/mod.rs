@@ -310,11 +310,7 @@ impl ConfigPair {
     ) -> Self {
         // A temporary value for fillers does not make the mirror set its key.
         let mut own = destination.clone();
-        own.retain(|key, config| {
-            replaced
-                .get(key)
-                .is_none_or(|entry| entry.is_set_on_topic || !entry.temporary.contains(&config.value))
-        });
+        topic::cleaning::show_originals(replaced, &mut own);
         topic::drop_unset(include, &mut source, &own);
         Self { source, destination, layouts: [at_source, at_destination] }
     }

@@ -88,11 +88,14 @@ pub fn restore_unseen(replaced: &ReplacedConfigs, actual: &Configs) -> Changes {
     KEYS.into_iter().filter_map(change).collect()
 }
 
-/// Replaces the temporary values in `found` with the original ones.
+/// Replaces the temporary values in `found` with the original ones. A key that only has a temporary value counts as unset.
 pub fn show_originals(replaced: &ReplacedConfigs, found: &mut Configs) {
     for (key, has) in found {
         if let Some(entry) = in_effect(replaced, key, has) {
             has.value.clone_from(&entry.original);
+            if !entry.is_set_on_topic {
+                has.source = ConfigSource::Brokers;
+            }
         }
     }
 }
@@ -222,5 +225,6 @@ mod tests {
         assert!(restore(&followed, &held).is_empty(), "the source now has the limit as its own value");
         show_originals(&record, &mut held);
         assert_eq!(KEYS.map(|key| held[key].value.as_str()), ["0.5", "9000"]);
+        assert_eq!(KEYS.map(|key| held[key].source == ConfigSource::Topic), [false, true]);
     }
 }
