@@ -182,7 +182,8 @@ impl Journey {
         })?;
         self.fixture.east.cluster.kill(1)?;
         load.abandon()?;
-        let command = ["link", "failover", FORWARD.name];
+        // The failback's subject is what a forgotten application writes in east, so east must stay open when it returns.
+        let command = ["link", "failover", FORWARD.name, "--block-writes=false"];
         let row = self.operate(FORWARD, &command, |_| Ok(()))?;
         check_outcome(&row, "STOPPED", &self.expected.topics())?;
         let repeated = self.fixture.json(&[&command[..], &["--yes", "--wait"]].concat())?;
