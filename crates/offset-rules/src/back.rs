@@ -7,12 +7,15 @@ use kafka::api::groups::GroupOffset;
 
 use crate::ledger::fingerprint;
 use crate::plan::Author;
+use crate::settings::OffsetSettings;
 
 /// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
-/// mirror that has stopped.
+/// mirror that has stopped, or one whose link would overwrite the commit instead of passing it on.
 pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
     let mut upstream = catalog.routes().mirrors_at(&link.source_cluster_id, &mirror.source_topic);
-    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy())
+    let overwrites =
+        |other: &Link| OffsetSettings::of(&other.configs).is_some_and(|settings| !settings.syncs_back);
+    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy() || overwrites(hop.link))
 }
 
 /// A position on a mirror that is not known to be Lockstep's.

@@ -88,7 +88,10 @@ impl Follower<'_> {
             let is_restored = ledger.is_restored(group, at, found, self.record(group, at));
             let may_rewind = (is_inherited && (is_restored || self.rewinds_inherited(at)))
                 || (has_arrived && author == Author::SyncedBack);
-            if may_rewind { Author::Lockstep } else { author }
+            // A failover has kept the group's last commit on the mirror from going back, and the group has read on since.
+            let is_overtaken =
+                has_arrived && targets.get(at).is_some_and(|target| target.offset > found.offset);
+            if may_rewind || is_overtaken { Author::Lockstep } else { author }
         });
         plan.kept.retain(|kept| {
             !is_from_next_hop(self.catalog, self.link, group, &kept.partition, &current[&kept.partition])

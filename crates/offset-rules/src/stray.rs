@@ -40,7 +40,11 @@ impl StraySearch<'_> {
     /// Returns the destination's positions that are stray, or will be once the source has their group.
     pub fn candidates(self, ledger: &Ledger, mut at_destination: Positions) -> Positions {
         at_destination.retain(|group, positions| {
-            positions.retain(|at, found| self.lacks(group, at) && !self.is_own(ledger, group, at, found));
+            positions.retain(|at, found| {
+                self.lacks(group, at)
+                    && !self.is_own(ledger, group, at, found)
+                    && !self.awaits_record(ledger, group, at, found)
+            });
             !positions.is_empty()
         });
         at_destination
@@ -102,7 +106,7 @@ impl StraySearch<'_> {
             end.is_some_and(|end| found.offset <= *end) || self.is_restored_at_home(group, at, found)
         };
         if self.is_listed_reader(group)
-            || self.listed.contains(id)
+            || (self.listed.contains(id) && !self.may_be_copy(id))
             || !at_destination.iter().all(is_from_before)
         {
             return false;
@@ -128,6 +132,15 @@ impl StraySearch<'_> {
         let record = self.catalog.saved_position(&self.link.key(&at.topic), group, at.partition);
         self.link.homes.way_back.is_some()
             && record.is_some_and(|record| record.fingerprint == fingerprint(found).restored())
+    }
+
+    /// Returns true if the catalog has yet to record that a failback has restored the position. Its group would pass for one
+    /// of the destination's own readers, whose commits no revert undoes.
+    fn awaits_record(self, ledger: &Ledger, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
+        self.link.homes.way_back.is_some()
+            && ledger.is_restored(group, at, found, None)
+            && !self.is_restored_at_home(group, at, found)
+            && !self.is_listed_reader(group)
     }
 
     /// Returns true if another link may have created the source's group, for the offsets of its own topics.
