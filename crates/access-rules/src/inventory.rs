@@ -1,14 +1,16 @@
 //! Turns a reading of the destination into changes of the link's list of its own topics and ACLs (ADR 32).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use catalog::homes::{OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic, WayBack};
 use catalog::ownership::RECORD_PREFIX;
 use catalog::{Action, Catalog, Link, LinkId, PersistentMap};
-use kafka::api::acls::Acl;
+use kafka::api::acls::{Acl, Permission};
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
-use crate::grants::is_lockstep_topic;
+use crate::grants::{Topics, grants_change, is_lockstep_topic, is_topic_pattern, matching};
+use crate::mirrors::is_mirrored;
 use crate::other_links::own_denies;
 use crate::own_topics::ReadTopics;
 use crate::prefix::ResourcePrefixes;
@@ -51,6 +53,7 @@ impl Reading {
         let stored = link.homes.own.clone().unwrap_or_default();
         let mut topics = self.topics.clone();
         topics.retain(|topic, _| is_listed(catalog, link, topic));
+        let guests = new_guests(catalog, link, &topics);
         let topics = differences(&stored.topics, topics);
 
         let closing: BTreeSet<Acl> = own_denies(catalog, &link.destination_cluster_id).collect();
@@ -95,7 +98,26 @@ impl Reading {
                 changes: OwnChanges { topics, acls, has_other_fleet },
             }
         };
-        (0..count).map(command).chain(self.correction(catalog, link)).collect()
+        let guests = self.guest_commands(catalog, link, &guests).into_iter();
+        guests.chain((0..count).map(command)).chain(self.correction(catalog, link)).collect()
+    }
+
+    /// A guest leaves the list when it is deleted, or becomes a mirror.
+    fn guest_commands(&self, catalog: &Catalog, link: &Link, new: &Topics) -> Vec<Action> {
+        let is_over =
+            |topic: &&Arc<str>| !self.topics.contains_key(*topic) || is_mirrored(catalog, link, topic);
+        let removed = Vec::from_iter(link.guests.topics.iter().filter(is_over).cloned());
+        let added = Vec::from_iter(new.iter().cloned());
+        let count =
+            added.len().max(removed.len()).div_ceil(OWN_CHANGES_MAX).max(link.guests.are_unlisted.into());
+        let (mut added, mut removed) = (added.chunks(OWN_CHANGES_MAX), removed.chunks(OWN_CHANGES_MAX));
+        let command = |number| Action::RecordGuests {
+            link: link.id.clone(),
+            added: added.next().unwrap_or_default().to_vec(),
+            removed: removed.next().unwrap_or_default().to_vec(),
+            is_complete: number == count,
+        };
+        (1..=count).map(command).collect()
     }
 
     /// Corrects the list that a way back leaves behind, if a recovered link may have made it without its source. An ACL
@@ -130,6 +152,18 @@ impl Reading {
         let mut recorded_links = self.topics.keys().filter_map(|topic| topic.strip_prefix(RECORD_PREFIX));
         recorded_links.any(|id| !catalog.links.contains_key(&LinkId(id.into())))
     }
+}
+
+/// Returns those of the topics that have appeared under a copied pattern while the link's clients were at the destination.
+fn new_guests(catalog: &Catalog, link: &Link, topics: &ReadTopics) -> Topics {
+    let Some(before) = link.homes.own.as_ref().filter(|_| link.guests.are_unlisted) else {
+        return Topics::new();
+    };
+    let new = Topics::from_iter(topics.keys().filter(|topic| !before.topics.contains_key(*topic)).cloned());
+    let mut grants = record::written(catalog, &link.id);
+    // The clients' return has replaced their write patterns with literal grants.
+    grants.retain(|acl| (acl.permission == Permission::Allow && is_topic_pattern(acl)) || grants_change(acl));
+    grants.iter().flat_map(|grant| matching(&new, grant)).cloned().collect()
 }
 
 /// Returns the changes that lead from `stored` to as much of `wanted` as a list can hold. The removals come first.

@@ -21,9 +21,11 @@ use crate::settings::{AclSettings, WriteOnMirrors};
 pub struct DestinationMirrors {
     /// The mirrors that are not STOPPED.
     pub mirrored: BTreeSet<Arc<str>>,
-    /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards. Only a stop
-    /// writes ACLs for these topics.
+    /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards, and the other topics of the
+    /// clients that have moved here. Only a stop writes ACLs for these topics.
     pub stopped: BTreeSet<Arc<str>>,
+    /// The part of `stopped` that the source's clients have created here, and that a way back takes to their home.
+    pub created_by_clients: BTreeSet<Arc<str>>,
     /// The former source topics that a failback has not taken over yet. They count as stopped.
     pub pending_failbacks: BTreeSet<Arc<str>>,
     /// The mirrors that were source topics before a failback.
@@ -57,6 +59,15 @@ impl DestinationMirrors {
             all.stopped.extend(record.stopped.keys().cloned());
             all.stopped_unnamed += record.stopped_unnamed;
         }
+        all.stopped.extend(links().flat_map(|link| link.guests.topics.iter().cloned()));
+        let returning = catalog.routes().ways_back(link).flat_map(|back| back.mirrors.values());
+        for topic in returning.map(|mirror| &mirror.source_topic) {
+            if !catalog.routes().was_mirror(link, topic) {
+                all.stopped.insert(topic.clone());
+                all.created_by_clients.insert(topic.clone());
+            }
+        }
+        all.stopped_from_source = all.created_by_clients.clone();
         for mirror in
             links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unverified_adoption())
         {
@@ -88,7 +99,10 @@ impl DestinationMirrors {
         }
         for sibling in links().filter(|other| other.source_cluster_id == link.source_cluster_id) {
             let left = catalog.acls.get(&sibling.id).into_iter().flat_map(|record| record.stopped.keys());
-            let stopped = left.chain(sibling.mirrors.keys()).filter(|topic| all.stopped.contains(*topic));
+            let stopped = left
+                .chain(sibling.mirrors.keys())
+                .chain(sibling.guests.topics.iter())
+                .filter(|topic| all.stopped.contains(*topic));
             all.stopped_from_source.extend(stopped.cloned());
         }
         let had_mirrors = !link.mirrors.is_empty()

@@ -16,7 +16,7 @@ use settings::link_keys::AUTO_CREATE_ENABLE;
 use crate::grants::{Topics, applying_to, grants_write, is_literal_for, is_lockstep_topic};
 use crate::record::RecordedAcls;
 use crate::settings::AclSettings;
-use crate::strangers::other_route;
+use crate::strangers::{other_route, route_past_stopped_copy};
 
 /// The topics that a reading has found at the destination.
 pub type ReadTopics = BTreeMap<Arc<str>, OwnTopic>;
@@ -111,12 +111,12 @@ impl OwnTopicInput<'_> {
             }
         }
         // What the destination has got since a stop may belong to the moved clients.
-        let read = self.read.keys().filter(|_| !self.has_moved_clients());
+        let read = self.read.keys().filter(|_| !self.has_moved_clients() && !link.guests.are_unlisted);
         let all = link.homes.own.iter().flat_map(|own| own.topics.keys()).chain(read);
-        let all = all.filter(|topic| !is_lockstep_topic(topic) && !catalog.routes().was_mirror(link, topic));
+        let all =
+            all.filter(|topic| !is_lockstep_topic(topic) && !catalog.routes().has_foreign_users(link, topic));
         // The moved clients have created what a way back takes to their home.
-        let backs =
-            Vec::from_iter(catalog.routes().opposite(link).filter(|back| back.homes.way_back.is_some()));
+        let backs = Vec::from_iter(catalog.routes().ways_back(link));
         let all = all.filter(|topic| backs.iter().all(|back| !back.mirrors.contains_key(*topic)));
         let may_include_mirrors =
             link.homes.own.as_ref().is_some_and(|own| own.has_other_fleet || !link.homes.knows_all_mirrors);
@@ -134,7 +134,8 @@ impl OwnTopicInput<'_> {
     }
 
     fn on_other_mirror(self, acl: &Acl) -> Option<KeptOff> {
-        let other = other_route(self.catalog, self.link, acl, &acl.resource_name)?;
+        let other = other_route(self.catalog, self.link, acl, &acl.resource_name)
+            .or_else(|| route_past_stopped_copy(self.catalog, self.link, &acl.resource_name))?;
         // A mirror whose own link brings no ACLs may depend on the copy.
         let has_acls = AclSettings::of(&other.configs).is_some();
         let earlier = if has_acls { EarlierCopy::Withdrawn } else { EarlierCopy::Kept };

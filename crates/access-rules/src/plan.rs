@@ -1,5 +1,7 @@
 //! Decides which ACLs of a link to create, delete and record (CT-7). The planner does no I/O.
 
+mod finished;
+mod one_acl;
 mod removal;
 #[cfg(test)]
 mod tests;
@@ -8,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
-use kafka::api::acls::{Acl, Operation, Permission};
-use settings::link_keys;
+use kafka::api::acls::{Acl, Permission};
 
 use crate::deny_overlap::MissingDenies;
 use crate::findings::{AccessFindings, Hold, Holds};
@@ -17,12 +18,11 @@ use crate::grants::{Topics, applying_to, grants_change_by_pattern, grants_write,
 use crate::homes::{self, Homes};
 use crate::mirrors::DestinationMirrors;
 use crate::moved_users::MovedUsers;
-use crate::own_topics::{EarlierCopy, KeptOff, OwnTopics};
+use crate::own_topics::{KeptOff, OwnTopics};
 use crate::placeholder::is_placeholder;
-use crate::power;
 use crate::readers::ReaderPlan;
 use crate::record::RecordedAcls;
-use crate::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use crate::settings::{AclSettings, AclSyncMode};
 use crate::{recovery_topics, staging};
 
 /// Up to this many ACLs may be removed in one round, whatever share of the link's ACLs they are.
@@ -154,8 +154,6 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
     plan
 }
 
-const REVOKED_AFTER_MOVE: &str =
-    "was revoked at the destination after the link's mirrors stopped: revoke it at the source too";
 const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not match acl.filters";
 
 impl AclPlanInput<'_> {
@@ -338,217 +336,4 @@ pub fn is_mass_removal(gone: usize, total: usize, percent_max: usize) -> bool {
 pub fn is_bounded(acl: &Acl) -> bool {
     let names = [&acl.resource_name, &acl.principal, &acl.host];
     names.into_iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
-}
-
-/// These methods plan one ACL, based on its recorded state and on whether the destination has it.
-impl AclPlan {
-    fn write(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
-        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
-            (Some(AclState::Written), false)
-                if input.mirrors.have_clients_moved && acl.permission == Permission::Allow =>
-            {
-                self.remarks.insert(acl.clone(), REVOKED_AFTER_MOVE.into());
-            }
-            (_, false) if input.mirrors.is_standby => {}
-            (_, false) => drop(self.create.insert(acl.clone())),
-            // The ACL was absent when it was recorded as intended and no broker rejected it, so Lockstep
-            // created it.
-            (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
-            (None | Some(AclState::Withheld), true) if input.adoptable.contains(acl) => {
-                self.record(acl, Some(AclState::Written))
-            }
-            (Some(AclState::Withheld), true) => self.record(acl, None),
-            // Record it for this link too. The other link's source may revoke it while this link's source
-            // still has it.
-            (None, true) if input.written_by_others.contains(acl) => {
-                self.record(acl, Some(AclState::Written))
-            }
-            (Some(AclState::Written) | None, true) => {}
-        }
-    }
-
-    /// A copy that an earlier version has made stays recorded, so that it still follows a revocation.
-    fn bar(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
-        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
-            (Some(AclState::Intended | AclState::Written), true) => {
-                self.errors.insert(acl.clone(), power::copied_earlier(acl));
-            }
-            (Some(_), _) => self.record(acl, None),
-            (None, false) => drop(self.remarks.insert(acl.clone(), power::NOT_COPIED.into())),
-            (None, true) => {}
-        }
-    }
-
-    fn keep_off_own_topic(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &KeptOff) {
-        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
-            (Some(AclState::Written), true) => match why.earlier {
-                EarlierCopy::Withdrawn => self.delete(input, acl, &why.describe_copy()),
-                EarlierCopy::Reported => drop(self.errors.insert(acl.clone(), why.describe_copy())),
-                EarlierCopy::Kept => drop(self.remarks.insert(acl.clone(), why.describe_copy())),
-            },
-            (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
-            (Some(_), _) => self.record(acl, None),
-            (None, false) => drop(self.remarks.insert(acl.clone(), why.not_copied())),
-            (None, true) => {}
-        }
-    }
-
-    fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
-        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
-            (Some(AclState::Written), true) if input.is_kept_from_upgrade(acl) => {
-                let remark = format!("is kept from before the upgrade until you delete it; {why}");
-                self.remarks.insert(acl.clone(), remark);
-            }
-            (Some(AclState::Written), true) => self.delete(input, acl, &why),
-            // The ACL was absent when Lockstep sent its request, so it is Lockstep's. The next round deletes it.
-            (Some(AclState::Intended), true)
-                if input.opens_one_mirror(acl) || input.held.contains_key(acl) =>
-            {
-                self.record(acl, Some(AclState::Written))
-            }
-            (state, is_present) => {
-                if state == Some(&AclState::Written) {
-                    self.disowned.insert(acl.clone());
-                }
-                if state != Some(&AclState::Withheld) {
-                    self.record(acl, Some(AclState::Withheld));
-                }
-                let why = if is_present {
-                    format!(
-                        "exists at the destination and is kept, because it is not recorded as written by \
-                         Lockstep; {why}"
-                    )
-                } else {
-                    why
-                };
-                self.remarks.insert(acl.clone(), why);
-            }
-        }
-    }
-
-    fn skip(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
-        let (state, is_present) = (input.recorded.get(acl), input.at_destination.contains(acl));
-        let withholds = input.settings.write_on_mirrors == WriteOnMirrors::AtStop;
-        // A failover cannot query the source, so record DENY ACLs and the write ACLs that a new mirror may
-        // need.
-        let is_needed = acl.permission == Permission::Deny || (withholds && grants_change_by_pattern(acl));
-        let is_kept = is_needed && !is_present && is_bounded(acl);
-        match state {
-            Some(AclState::Withheld) if is_kept => {}
-            _ if is_kept => self.record(acl, Some(AclState::Withheld)),
-            Some(AclState::Withheld) => self.record(acl, None),
-            // Another client may create the ACL from now on. An intent that a stop has recorded is left to
-            // that stop.
-            Some(AclState::Intended) if !is_present && !input.mirrors.is_for_stopping_mirror(acl) => {
-                self.record(acl, None)
-            }
-            // The destination has revoked the ACL. If the ACL appears again, it is not Lockstep's.
-            Some(AclState::Written) if !is_present && input.mirrors.is_for_stopped_mirror(acl) => {
-                self.record(acl, None)
-            }
-            _ => {}
-        }
-        if !is_present && !input.at_destination.contains(&Acl { operation: Operation::All, ..acl.clone() }) {
-            self.remarks.insert(acl.clone(), why);
-        }
-    }
-
-    fn record(&mut self, acl: &Acl, state: Option<AclState>) {
-        self.record.insert(acl.clone(), state);
-    }
-}
-
-/// These methods narrow and query a finished plan.
-impl AclPlan {
-    /// Returns the ACLs that the plan deletes, disowns or drops from the record.
-    pub fn removals(&self) -> BTreeSet<Acl> {
-        let dropped = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);
-        dropped.chain(&self.delete).chain(&self.disowned).cloned().collect()
-    }
-
-    /// Keeps only the removals that a second read, `other`, also produced. One broker's view of the ACLs may
-    /// be stale.
-    pub fn confirm(&mut self, other: &BTreeSet<Acl>) {
-        self.record
-            .retain(|acl, state| (state.is_some() && !self.disowned.contains(acl)) || other.contains(acl));
-        self.disowned.retain(|acl| other.contains(acl));
-        self.delete.retain(|acl| other.contains(acl));
-        self.gone.retain(|acl| other.contains(acl));
-        self.revoked.retain(|acl| other.contains(acl));
-        self.replaced.retain(|acl, _| other.contains(acl));
-    }
-
-    /// Returns the number of revoked ACLs, and the number of the link's ACLs without the other gone ones.
-    fn loss(&self) -> (usize, usize) {
-        (self.revoked.len(), (self.total + self.revoked.len()).saturating_sub(self.gone.len()))
-    }
-
-    pub fn is_mass_removal(&self, settings: &AclSettings) -> bool {
-        let (revoked, total) = self.loss();
-        is_mass_removal(revoked, total, settings.mass_percent())
-    }
-
-    /// Returns true if only an operator can judge whether the source's list is right.
-    pub fn is_guarded(&self, settings: &AclSettings) -> bool {
-        self.is_mass_removal(settings) && (settings.delete_max_percent.is_some() || self.doubt.is_some())
-    }
-
-    /// Cancels everything that follows from the loss of ACLs at the source, if the plan is guarded. Returns the error.
-    pub fn guard_mass_deletion(&mut self, settings: &AclSettings) -> Option<String> {
-        if !self.is_guarded(settings) {
-            return None;
-        }
-        let (revoked, total) = self.loss();
-        self.record.retain(|acl, state| state.is_some() || !self.gone.contains(acl));
-        self.delete.retain(|acl| !self.gone.contains(acl));
-        self.replaced.retain(|acl, _| !self.gone.contains(acl));
-        self.readers.missing.clear();
-        self.gone.clear();
-        let why = match self.doubt {
-            Some(doubt) => format!("its list {doubt}"),
-            None => format!("that is more than {} percent", settings.mass_percent()),
-        };
-        Some(format!(
-            "the source no longer has {revoked} of the link's {total} ACLs, and {why}, so none of them is deleted or \
-             dropped from the record. 'lockstep doctor' prints the commands that restore them. If this is intended, \
-             set {}=100 until they are deleted",
-            link_keys::ACL_DELETE_MAX_PERCENT
-        ))
-    }
-
-    /// Returns the ALLOW ACLs to create that must wait, each with a missing DENY that blocks it. The DENY
-    /// ACLs in `written` count as present.
-    pub fn blocked<'a>(&'a self, written: &'a BTreeSet<Acl>) -> BTreeMap<Acl, &'a Acl> {
-        let missing: MissingDenies<'_> = self.missing_denies.difference(written).collect();
-        missing
-            .split_blocked(&self.creations(Permission::Allow), |deny| {
-                written.contains(deny) || self.present_denies.contains(deny)
-            })
-            .1
-    }
-
-    /// Returns the ACLs to create that have this permission type.
-    pub fn creations(&self, permission: Permission) -> BTreeSet<Acl> {
-        self.create.iter().filter(|acl| acl.permission == permission).cloned().collect()
-    }
-
-    /// Returns true if the plan drops an ACL from the record because another link also has it.
-    pub fn leaves_to_others(&self) -> bool {
-        !self.orphans(&BTreeSet::new()).is_empty()
-    }
-
-    /// Returns the ACLs that were left to other links but are not in `written_by_others`, because those links
-    /// dropped them at the same time.
-    pub fn orphans(&self, written_by_others: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let dropped = self.left_to_others.iter().filter(|acl| self.record.get(*acl) == Some(&None));
-        dropped.filter(|acl| !written_by_others.contains(*acl)).cloned().collect()
-    }
-
-    /// Returns the deletions in a safe order, with DENY ACLs last.
-    pub fn deletions(&self) -> Vec<Acl> {
-        let (mut ordered, denies): (Vec<Acl>, Vec<Acl>) =
-            self.delete.iter().cloned().partition(|acl| acl.permission == Permission::Allow);
-        ordered.extend(denies);
-        ordered
-    }
 }

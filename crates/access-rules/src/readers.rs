@@ -55,6 +55,8 @@ pub struct ReaderPlan {
     pub open: BTreeMap<String, Topics>,
     /// The readers who are not denied, because they had their access before the upgrade.
     pub kept: BTreeMap<Arc<str>, Topics>,
+    /// The reason why the readers could not be compared.
+    pub unknown: Option<String>,
 }
 
 fn topic(name: &str) -> Resource {
@@ -85,10 +87,14 @@ pub fn recorded<'a>(
 }
 
 impl<'a> ReaderInput<'a> {
-    /// The plan is empty under a custom authorizer, whose rules are unknown.
     pub fn plan(self, mirrors: &Mirrors<'_>) -> ReaderPlan {
         let mut plan = ReaderPlan::default();
-        if self.source.rules.custom_class.is_some() || self.destination.rules.custom_class.is_some() {
+        let sides = [("source", self.source), ("destination", self.destination)];
+        let custom =
+            sides.into_iter().find_map(|(side, cluster)| Some((side, cluster.rules.custom_class.as_ref()?)));
+        if let Some((side, class)) = custom {
+            let is_open_question = !mirrors.is_empty() && !self.settings.accepts_everybody();
+            plan.unknown = is_open_question.then(|| format!("the {side} has the custom authorizer {class}"));
             return plan;
         }
         let exported = self.exported_grants(mirrors);
@@ -165,7 +171,8 @@ impl<'a> ReaderInput<'a> {
         let denied = BTreeSet::from_iter(denies.iter().map(|acl| &*acl.principal));
         for grant in self.destination.applying(&copy).filter(|acl| grants_read(acl)) {
             let principal = &*grant.principal;
-            let is_granted = granted.contains(principal) || granted.contains(EVERY_PRINCIPAL);
+            let is_granted = (granted.contains(principal) || granted.contains(EVERY_PRINCIPAL))
+                && !(denied.contains(principal) && self.is_denied_upstream(mirror, principal));
             let mut suspects = match principal {
                 EVERY_PRINCIPAL => denied.clone(),
                 _ if denied.contains(principal) || denied.contains(EVERY_PRINCIPAL) => [principal].into(),
@@ -189,6 +196,15 @@ impl<'a> ReaderInput<'a> {
                 }
             }
         }
+    }
+
+    /// Returns true if the source topic is a mirror that denies the reader, because its own source refuses that reader.
+    fn is_denied_upstream(self, mirror: &MirrorTopic, principal: &str) -> bool {
+        [Denial::Reads, Denial::RevokedReads].into_iter().any(|denial| {
+            let denied =
+                DeniedWriter { topic: mirror.source_topic.clone(), principal: principal.into(), denial };
+            self.catalog.deny(&self.link.source_cluster_id, &denied).is_some()
+        })
     }
 
     fn refuse(self, plan: &mut ReaderPlan, mirror: &MirrorTopic, grant: &Acl, reader: Requester<'_>) {
@@ -332,6 +348,15 @@ impl ReaderPlan {
             )
         });
         open.chain(kept).collect()
+    }
+
+    /// Says that the readers are not compared. The mirrors run all the same, but their link must not be PROTECTED.
+    pub fn doubt(&self) -> Option<String> {
+        Some(format!(
+            "Lockstep cannot check that only the source's readers can read the mirrors, because {}. Compare them yourself, and \
+             then set {ACL_ACCEPTED_READERS}=User:*",
+            self.unknown.as_ref()?
+        ))
     }
 
     /// Names the readers whom the mirrors deny.

@@ -8,7 +8,6 @@ use catalog::homes::OwnAcl;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 
-use crate::grants::is_literal_for;
 use crate::mirrors::covers_a_mirror;
 use crate::record::{self, binding};
 use crate::settings::AclSettings;
@@ -86,11 +85,10 @@ impl<'a> Shortcuts<'a> {
         record::state(self.catalog, &self.link.id, &key).is_none() && self.shortcuts.iter().any(is_newer)
     }
 
-    /// Returns true if the ACL names one topic, which the shortcut mirrors to the destination.
+    /// Returns true if the ACL covers a topic which the shortcut mirrors to the destination.
     fn has_topic_of(&self, shortcut: &Shortcut<'_>, acl: &Acl) -> bool {
         shortcut.link.destination_cluster_id == self.link.destination_cluster_id
-            && is_literal_for(acl, &acl.resource_name)
-            && shortcut.link.mirrors.contains_key(&acl.resource_name)
+            && covers_a_mirror(shortcut.link, acl)
     }
 }
 

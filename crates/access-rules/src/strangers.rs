@@ -20,6 +20,20 @@ pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &
     (!has_same_origin).then_some(hop.link)
 }
 
+/// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy from the same cluster. The
+/// grants on that copy no longer follow the revocations which the other link follows.
+pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: &str) -> Option<&'a Link> {
+    let routes = catalog.routes();
+    let hop = routes.mirrors_at(&link.destination_cluster_id, topic).find(|hop| hop.is_copy())?;
+    let mut copies = routes.mirrors_at(&link.source_cluster_id, topic.strip_prefix(link.prefix())?);
+    let is_stale = copies.any(|copy| {
+        copy.link.source_cluster_id == hop.link.source_cluster_id
+            && copy.mirror.is_fenced()
+            && !copy.mirror.is_promoted()
+    });
+    is_stale.then_some(hop.link)
+}
+
 /// Returns true if the topic is a mirror in its own home, and another cluster had this DENY before the topic came there.
 /// That cluster may refuse a guest, but it must not refuse the same user at home.
 pub fn is_deny_of_host(catalog: &Catalog, link: &Link, acl: &Acl, topic: &str) -> bool {

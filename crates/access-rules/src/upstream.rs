@@ -30,7 +30,7 @@ pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
     let opposite = catalog.routes().opposite(link).filter(|_| !link.prefix().is_empty());
     let arriving = catalog.routes().upstream(link).chain(opposite);
     for upstream in arriving.filter(|other| AclSettings::of(&other.configs).is_some()) {
-        let topics = SourceTopics::of(link, upstream);
+        let topics = SourceTopics::of(catalog, link, upstream);
         if topics.copies.is_empty() {
             continue;
         }
@@ -81,14 +81,17 @@ struct SourceTopics {
 }
 
 impl SourceTopics {
-    fn of(link: &Link, upstream: &Link) -> Self {
+    fn of(catalog: &Catalog, link: &Link, upstream: &Link) -> Self {
         let mut topics: Topics = link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();
         let is_copy = |topic: &Arc<str>| {
             upstream.mirrors.get(topic).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped)
         };
         // The origin has deleted such a topic, which its patterns covered.
         topics.retain(|topic| is_copy(topic) || !upstream.kept_copies.contains_key(topic));
-        let (copies, others) = topics.into_iter().partition(is_copy);
+        let (copies, mut others): (Topics, Topics) = topics.into_iter().partition(is_copy);
+        // A pattern would open the mirrors of the parallel links too.
+        let beside = catalog.routes().parallel(link).flat_map(|other| other.mirrors.values());
+        others.extend(beside.map(|mirror| mirror.source_topic.clone()).filter(|topic| !is_copy(topic)));
         Self { copies, others }
     }
 }

@@ -42,6 +42,7 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
         }
     }
     if !found.unchecked.is_empty() {
+        found.exposures.extend(plan.readers.doubt());
         return found;
     }
     if !input.facts.has_all_acls {

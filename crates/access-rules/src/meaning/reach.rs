@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api_model::limits::EXAMPLES_MAX;
 use api_model::text::capped;
+use catalog::Link;
 use catalog::acls::AclState;
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::Resource;
@@ -30,6 +31,8 @@ pub struct Reach {
     /// The earlier copies that stay, although they open such a topic.
     pub kept: Holds,
     pub copies: Vec<Acl>,
+    /// The patterns that are newer than the stop of a topic that they cover, each with that topic.
+    late: Vec<(Acl, Arc<str>)>,
 }
 
 impl Reach {
@@ -66,7 +69,12 @@ impl Reach {
                     reach.held.insert(acl.clone(), hold);
                     reach.add_copies(input, acl);
                 }
-                None if covers_stopped && !is_present => reach.add_copies(input, acl),
+                None if (covers_stopped || sync.mirrors.is_standby) && !is_present => {
+                    reach
+                        .late
+                        .extend(sync.mirrors.stopped_mirror(acl).map(|topic| (acl.clone(), topic.clone())));
+                    reach.add_copies(input, acl);
+                }
                 None => {}
             }
         }
@@ -87,10 +95,14 @@ impl Reach {
             (input.link.mirrors.contains_key(topic) || !has_other_sync(topic))
                 && !is_foreign_mirror(input, acl, topic)
         };
-        // The link on which the clients return from a third cluster would not create these copies again.
+        // A way back leaves the pattern behind, and a link from a third cluster would not create these copies again either.
+        let is_on_way_back = |topic: &str| {
+            let mut parallel = input.catalog.routes().parallel(input.link);
+            parallel.any(|other| other.homes.way_back.is_some() && other.mirrors.contains_key(topic))
+        };
         let meant = running.filter(|topic| {
             (is_ours(topic)
-                || (mirrors.moved_on.contains(*topic)
+                || ((mirrors.moved_on.contains(*topic) || is_on_way_back(topic))
                     && input.sync.recorded.contains_key(&literal_copy(acl, topic))))
                 && !is_foreign_deny(input.catalog, input.link, acl, topic)
         });
@@ -99,7 +111,12 @@ impl Reach {
     }
 
     pub fn add_findings(&self, found: &mut AccessFindings) {
-        let expanded = self.held.iter().filter(|(_, hold)| **hold != Hold::CoversNothing).map(|(acl, hold)| {
+        let held = self.held.iter().filter(|(_, hold)| **hold != Hold::CoversNothing);
+        let late = self
+            .late
+            .iter()
+            .map(|(acl, topic)| (acl, format!("it applies to topic '{topic}', which has stopped")));
+        let expanded = held.map(|(acl, hold)| (acl, hold.to_string())).chain(late).map(|(acl, hold)| {
             format!(
                 "the source's {acl} is copied only for each mirror, because {hold}. Topics that clients create after a move \
                  need their own grants"
@@ -124,11 +141,15 @@ fn is_foreign_mirror(input: AccessInput<'_>, acl: &Acl, topic: &str) -> bool {
 /// Returns an own topic of the destination, or a mirror from elsewhere, on which the grant would allow something new.
 fn opened_topic(input: AccessInput<'_>, grant: &Acl) -> Option<Arc<str>> {
     let sync = input.sync;
-    // The clients of a former source may have used the grant here, and need it when they return.
+    // The clients of a former source may have used the grant here, and need it when they return with their new topics.
     let awaits_clients = |topic: &str| {
         let routes = input.catalog.routes();
         let mut hops = routes.mirrors_at(&input.link.destination_cluster_id, topic);
-        sync.at_destination.contains(grant) && hops.any(|hop| routes.leads_home(hop.link, hop.mirror))
+        let brings_clients = |other: &Link| {
+            matching(&sync.mirrors.moved_on, grant).any(|moved| other.mirrors.contains_key(moved))
+        };
+        sync.at_destination.contains(grant)
+            && hops.any(|hop| routes.leads_home(hop.link, hop.mirror) || brings_clients(hop.link))
     };
     let foreign = matching(&sync.mirrors.mirrored, grant)
         .filter(|topic| is_foreign_mirror(input, grant, topic) && !awaits_clients(topic));
@@ -141,7 +162,12 @@ fn opened_topic(input: AccessInput<'_>, grant: &Acl) -> Option<Arc<str>> {
             is_local && (is_part_of(&copy, acl) || is_part_of(&limit, acl))
         })
     };
-    matching(&sync.own_topics.all, grant).chain(foreign).find(|topic| !is_decided(topic)).cloned()
+    // A pattern that has gone home with its clients is one of that cluster's rules from then on.
+    let is_at_home = input.link.homes.way_back.is_some()
+        && sync.at_destination.contains(grant)
+        && (covers_any(grant, &sync.mirrors.stopped) || covers_any(grant, &sync.mirrors.former_sources));
+    let own = matching(&sync.own_topics.all, grant).filter(|_| !is_at_home);
+    own.chain(foreign).find(|topic| !is_decided(topic)).cloned()
 }
 
 /// Returns true if auto-create selects a name under the pattern, or if the link keeps a deleted topic's copy there.

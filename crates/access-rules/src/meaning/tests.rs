@@ -286,9 +286,11 @@ fn a_topic_that_only_the_source_opens_by_default_is_reported() {
 }
 
 #[test]
-fn a_custom_authorizer_is_unchecked() {
+fn a_custom_authorizer_is_an_exposure_until_its_readers_are_accepted() {
     let rules = Rules { custom_class: Some("example.Roles".into()), ..ordinary(false) };
-    let found = case(rules, &[], &[READ_ALL]).settle();
+    let found = case(rules.clone(), &[], &[READ_ALL]).settle();
+    assert!(found.exposures[0].contains("example.Roles. Compare them yourself"), "{found:?}");
+    let found = case(rules, &[], &[READ_ALL]).with("acl.sync.accepted.readers", "User:*").settle();
     assert!(found.exposures.is_empty() && found.unchecked[0].contains("example.Roles"), "{found:?}");
 }
 

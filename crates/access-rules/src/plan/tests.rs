@@ -1,4 +1,5 @@
 use kafka::authorizer::{Authorizer, Rules};
+use settings::link_keys;
 
 use super::*;
 use crate::fixture::{acl, acls};

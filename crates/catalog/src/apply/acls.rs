@@ -87,6 +87,11 @@ impl Catalog {
             record.stopped_unnamed = record.stopped_unnamed.saturating_add(1);
         }
         self.set_acls(&key.link, record);
+        if self.supports(Feature::SafeDefaults)
+            && let Some(link) = self.links.get_mut(&key.link).filter(|link| !link.guests.are_unlisted)
+        {
+            std::sync::Arc::make_mut(link).guests.are_unlisted = true;
+        }
     }
 
     /// Records a topic as stopped again after a failback that never took it over. Its clients may still depend on

@@ -38,6 +38,32 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
+    pub(super) fn record_guests(
+        &mut self,
+        id: &LinkId,
+        added: Vec<Arc<str>>,
+        removed: &[Arc<str>],
+        is_complete: bool,
+    ) -> ApplyResult {
+        let link = self.link_before_change(id)?;
+        if added.len().max(removed.len()) > OWN_CHANGES_MAX {
+            let message = format!("the command has more than {OWN_CHANGES_MAX} changes");
+            return Err(CommandError::Invalid { field: "changes".into(), message });
+        }
+        let mut guests = link.guests.clone();
+        for topic in removed {
+            guests.topics.remove(topic);
+        }
+        guests.add(added);
+        guests.are_unlisted &= !is_complete;
+        // The reading may be older than the move.
+        if guests == link.guests || self.routes().has_moved_clients(&link) {
+            return Ok(Outcome::Unchanged);
+        }
+        self.link_mut(id)?.guests = guests;
+        Ok(Outcome::Done)
+    }
+
     /// Lists the new topics that a failback skips as the destination's own, or the way back would mirror them afterwards.
     pub(super) fn keep_at_destination(
         &mut self,
@@ -176,6 +202,16 @@ impl Catalog {
         let record = self.acls.get(&deleted.id).cloned().unwrap_or_default();
         for topic in deleted.mirrors.keys().chain(deleted.kept_copies.keys()).chain(record.stopped.keys()) {
             self.remember_former_mirror(&deleted.key(topic));
+        }
+        if self.supports(Feature::SafeDefaults) && !deleted.is_taken() {
+            // A parallel link may have recorded the same patterns, and would be the only one to follow their revocation.
+            let moved =
+                || deleted.mirrors.keys().chain(record.stopped.keys()).chain(deleted.guests.topics.iter());
+            for id in Vec::from_iter(self.routes().parallel(deleted).map(|other| other.id.clone())) {
+                if let Some(other) = self.links.get_mut(&id) {
+                    Arc::make_mut(other).guests.add(moved().cloned());
+                }
+            }
         }
         let has_stopped = self.routes().has_stopped_mirror(deleted);
         let way_back = Some(WayBack::Of(deleted.id.clone()));

@@ -296,6 +296,9 @@ impl Catalog {
             Action::RecordRevocations { link, acls, expects_own_grant } => {
                 Ok(self.link_mut(&link)?.revocations.record(acls, expects_own_grant, at_ms))
             }
+            Action::RecordGuests { link, added, removed, is_complete } => {
+                self.record_guests(&link, added, &removed, is_complete)
+            }
             Action::KeepUsers { link, users } => Ok(self.link_mut(&link)?.keep_users(users)),
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::AdvanceDeletion { mirror, source_topic_id, producer, step } => {

@@ -695,6 +695,14 @@ pub enum Action {
         link: LinkId,
         users: std::collections::BTreeSet<Arc<str>>,
     },
+    /// Changes the link's [guests](crate::guests), unless its clients are at the destination.
+    RecordGuests {
+        link: LinkId,
+        added: Vec<Arc<str>>,
+        removed: Vec<Arc<str>>,
+        /// True for the last command of a reading.
+        is_complete: bool,
+    },
 }
 
 impl Action {

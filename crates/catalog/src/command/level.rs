@@ -24,9 +24,10 @@ impl Action {
             | Self::AdvanceHiding { .. }
             | Self::RecordSourceEpochs { .. }
             | Self::EndSourceWatch { .. } => Feature::SafeDefaults.level(),
-            Self::RecordLatestTopics { .. } | Self::RecordRevocations { .. } | Self::KeepUsers { .. } => {
-                Feature::SafeDefaults.level()
-            }
+            Self::RecordLatestTopics { .. }
+            | Self::RecordRevocations { .. }
+            | Self::KeepUsers { .. }
+            | Self::RecordGuests { .. } => Feature::SafeDefaults.level(),
             Self::RequestOperation { request, .. } if request.blocks_late() => Feature::SafeDefaults.level(),
             _ if self.configs().iter().any(|configs| configs.contains_key(Link::BLOCK_WRITES_KEY)) => {
                 Feature::SafeDefaults.level()

@@ -59,6 +59,7 @@ pub struct Link {
     /// The users who keep the access that a link of version 0.5.0 had given them. `None` stands for all, until they are
     /// listed.
     pub kept_users: Option<BTreeSet<Arc<str>>>,
+    pub guests: crate::guests::Guests,
 }
 
 impl Link {

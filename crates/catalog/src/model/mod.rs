@@ -54,6 +54,7 @@ pub mod fill;
 pub mod fillers;
 pub mod fleet;
 pub mod following;
+pub mod guests;
 pub mod hiding;
 pub mod history_skip;
 pub mod homes;

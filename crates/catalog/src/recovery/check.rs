@@ -71,6 +71,7 @@ fn has_bounded_lists(link: &Link) -> bool {
         && link.homes.acl_routes.keys().all(AclBinding::is_bounded)
         && link.homes.own_readers.len() <= OWN_READERS_MAX
         && link.latest_topics.as_ref().is_none_or(LatestTopics::is_bounded)
+        && link.guests.topics.len() <= OWN_MAX
         && link.carried_groups.len() <= CARRIED_GROUPS_MAX
         && share_group_bytes <= share_groups::LINK_BYTES_MAX
         && differences.refused.unlisted.max(differences.writers.unlisted) <= COUNTER_MAX

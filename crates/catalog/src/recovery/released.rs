@@ -21,6 +21,7 @@ pub(super) fn select(link: &mut Link) {
     link.latest_topics = None;
     link.revocations = Default::default();
     link.kept_users = None;
+    link.guests = Default::default();
     link.access = Default::default();
     link.share_groups = Default::default();
     link.risks.retain(|kind, _| is_read(kind));

@@ -9,6 +9,12 @@ use crate::homes::{OwnAcl, OwnResources, WayBack};
 use crate::stop::StopKind;
 use crate::{Link, MirrorStatus, MirrorTopic};
 
+/// A failover of a way back may be a drill, during which the clients stay.
+fn have_returned(mirror: &MirrorTopic) -> bool {
+    mirror.status == MirrorStatus::Stopped
+        && mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
+}
+
 impl<'a> Routes<'a> {
     /// Returns true while clients that have moved on this link may be working at its destination.
     pub fn has_moved_clients(self, link: &Link) -> bool {
@@ -16,16 +22,18 @@ impl<'a> Routes<'a> {
             return true;
         }
         if !self.has_stopped_mirror(link) {
-            return false;
+            // The clients may have returned without the topics that they have created meanwhile.
+            let mut ways_back = self.ways_back(link).filter(|_| link.guests.are_unlisted);
+            return ways_back.any(|back| back.mirrors.values().any(|mirror| !have_returned(mirror)));
         }
         let mut theirs = self.opposite(link).flat_map(|other| other.mirrors.values());
-        // A failover of the opposite link may be a drill, during which the clients stay.
-        let have_returned = |mirror: &MirrorTopic| {
-            mirror.status == MirrorStatus::Stopped
-                && mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
-        };
         link.mirrors.is_empty()
             || theirs.any(|mirror| !have_returned(mirror) && self.has_left(link, &mirror.source_topic))
+    }
+
+    /// Returns the links that take this link's topics back to their home.
+    pub fn ways_back(self, link: &Link) -> impl Iterator<Item = &'a Link> {
+        self.opposite(link).filter(|back| back.homes.way_back.is_some())
     }
 
     /// Returns true if a mirror of the link has stopped, and its topic has not become a mirror of this link again.
@@ -43,6 +51,12 @@ impl<'a> Routes<'a> {
                     || other.kept_copies.contains_key(topic)
                     || self.has_left(other, topic)
             })
+    }
+
+    /// Returns true if a topic of the link's destination was a mirror, or is a [guest](crate::guests).
+    pub fn has_foreign_users(self, link: &Link, topic: &str) -> bool {
+        self.was_mirror(link, topic)
+            || self.arriving_at(&link.destination_cluster_id).any(|other| other.guests.topics.contains(topic))
     }
 
     /// Returns true if `back` is not marked yet, and takes the topics of `original` towards their home.

@@ -70,6 +70,7 @@ pub static RULES: &[Rule] = &[
     grant(Source, Cluster, &[Describe], "find the topics and groups that an ACL hides")
         .when(selects_by_pattern)
         .wanted(&[Mirroring, Promotion]),
+    grant(Source, Cluster, &[Describe], "compare the readers of the mirrors with the source's"),
     grant(Source, Cluster, &[Alter, Describe], BLOCK).required(&[WriteBlock]),
     grant(Source, Cluster, &[ClusterAction], SKIP).required(&[Padding]),
     grant(Source, Cluster, &[Describe], "read the sizes of logs, and compare SCRAM users")

@@ -245,6 +245,7 @@ impl Check<'_> {
         let is_missing =
             |deny: &&Acl| !acls.contains(*deny) || (host::is_range(&deny.host) && !rules.knows_ranges);
         let mirrors = DestinationMirrors::of(self.catalog, self.link);
+        other_topics.retain(|topic| !mirrors.created_by_clients.contains(topic));
         let mut denies = wanted.denies.clone();
         if mirrors.has_records {
             // A promotion can find a pattern that no round has guarded yet.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access_rules::grants::Topics;
+use access_rules::grants::{Topics, is_topic_pattern};
 use access_rules::other_links::read_only_denies;
 use access_rules::read_only::{declared_principals, deny};
 use access_rules::readers::{self, Mirrors, ReaderInput, ReaderPlan, describe_open, grants_read};
@@ -40,6 +40,8 @@ use crate::sync::side::Side;
 
 /// The interval of a small link.
 const INTERVAL: Duration = Duration::from_secs(30);
+
+const HIDDEN: &str = "it cannot list the source's ACLs, which needs DESCRIBE on that cluster";
 
 /// The ACLs on some topics of one cluster.
 struct Listing {
@@ -97,7 +99,8 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// The plan is empty if a cluster keeps its ACLs to itself. The source is read only if the destination admits somebody.
+    /// The source is read only if the destination admits somebody. A destination that keeps its ACLs to itself has no
+    /// read-only mirrors either, which its link reports.
     async fn plan(self, catalog: &Catalog, link: &Link, mirrors: &Mirrors<'_>) -> Result<ReaderPlan, Error> {
         let Clusters { source, destination } = self.clusters;
         let settings = &AclSettings::configured(&link.configs);
@@ -114,7 +117,8 @@ impl<'a> Survey<'a> {
         own_principals.extend(destination.principal().await?);
         let has_reader =
             there.acls.iter().any(|acl| grants_read(acl) && !own_principals.contains(&*acl.principal));
-        if !has_reader && !has_denies && there.rules.is_open() != Some(true) {
+        let admits_strangers = there.rules.is_open() == Some(true) || there.rules.custom_class.is_some();
+        if !has_reader && !has_denies && !admits_strangers {
             return Ok(ReaderPlan::default());
         }
         let namesakes = names.iter().filter_map(|name| settings.prefix.topic_at_source(name));
@@ -123,7 +127,16 @@ impl<'a> Survey<'a> {
         let rules = (&self.memory.rules, Usage::Reading);
         let Some(here) = list(source, rules, &self.memory.source_acls, &Vec::from_iter(origins)).await?
         else {
-            return Ok(ReaderPlan::default());
+            // A grant on exactly one mirror names its reader.
+            let is_wide = |acl: &Acl| {
+                grants_read(acl) && is_topic_pattern(acl) && !own_principals.contains(&*acl.principal)
+            };
+            let is_open_question =
+                (admits_strangers || there.acls.iter().any(is_wide)) && !settings.accepts_everybody();
+            return Ok(ReaderPlan {
+                unknown: is_open_question.then(|| HIDDEN.to_owned()),
+                ..ReaderPlan::default()
+            });
         };
         if let Some(connection) = there.connection.as_ref().filter(|_| has_reader) {
             let query = AclQuery { resource_type: Some(ResourceType::Cluster), ..AclQuery::default() };
@@ -247,7 +260,7 @@ pub async fn preview(
             plan.kept.clear();
             let waiting =
                 plan.exposures().into_iter().map(|text| format!("{text}. No record is copied until then"));
-            waiting.chain(plan.note()).collect()
+            waiting.chain(plan.doubt()).chain(plan.note()).collect()
         }
         Err(failure) => {
             vec![format!("the readers of the mirrors were not compared with the source's: {failure}")]
@@ -314,6 +327,7 @@ impl LinkTask for ReaderTask {
             }
         }
         let mut errors = plan.exposures();
+        errors.extend(plan.doubt());
         match Box::pin(apply(attempt, &plan)).await {
             Ok(()) | Err(Failure::NotSent) => {}
             Err(failure) => errors.push(not_denied(&failure)),

@@ -350,6 +350,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordLatestTopics { link: LinkId("l".into()), topics: catalog::latest::LatestTopics::of([("t", catalog::TopicId([1; 16]))].into_iter()) },
         Action::RecordRevocations { link: LinkId("l".into()), acls: vec![catalog::write_blocks::blocking_acl(&"t".into())], expects_own_grant: true },
         Action::KeepUsers { link: LinkId("l".into()), users: ["User:a".into()].into() },
+        Action::RecordGuests { link: LinkId("l".into()), added: vec!["t".into()], removed: vec!["u".into()], is_complete: true },
     ]
 }
 

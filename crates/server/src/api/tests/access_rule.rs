@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use broker::{Caller, Fault};
+use kafka::ErrorCode;
 use kafka::api::acls::Operation::{self, Delete, Describe, DescribeConfigs, Read, Write};
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -174,6 +177,29 @@ async fn a_later_wide_grant_is_denied_until_the_stop() {
     assert!(!node.west().allows(Read, "orders"));
     node.plan_and_run(OUT, "failover", json!({})).await;
     assert!(node.west().allows(Read, "orders"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_cannot_compare_a_wide_reader_is_not_protected_until_that_is_accepted() {
+    for (at_destination, is_protected) in [(READS_ORDERS, true), (READS_ALL, false)] {
+        let node = TestNode::with_acls(&[], &[at_destination]).await;
+        node.east().interceptors().add(|_: &Caller, _: &DescribeAclsRequest| {
+            Fault::Answer(
+                DescribeAclsResponse::default().with_error_code(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0),
+            )
+        });
+        node.link_without_acl_sync().await;
+        let protection = async || {
+            sleep(SETTLED).await;
+            node.get(&format!("/kafka/v3/{OUT}")).await.body["protection"].clone()
+        };
+        let found = protection().await;
+        assert!(node.has_record_in_west());
+        assert_eq!(found["level"] == "PROTECTED", is_protected, "{found}");
+        assert_eq!(found.to_string().contains("cannot list the source's ACLs"), !is_protected, "{found}");
+        node.set_config("acl.sync.accepted.readers", "User:*").await;
+        assert_eq!(protection().await["level"], "PROTECTED");
+    }
 }
 
 #[tokio::test(start_paused = true)]
