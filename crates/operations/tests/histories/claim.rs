@@ -18,7 +18,7 @@ use operations::views::link_operation::OperationPlan;
 
 use crate::events::{Group, Reader, Rule, Stream};
 use crate::fleet::{destination, running};
-use crate::judge::{Fault, Played};
+use crate::judge::{Fault, Made, Played};
 use crate::world::{Phase, Place, World};
 
 /// Whether a link that has settled must be PROTECTED if its history is tidy.
@@ -174,7 +174,12 @@ impl World {
             Rule::ReadFamily(site) | Rule::WriteFamily(site) | Rule::ReadAll(site) => site == stream.0,
             _ => false,
         };
-        let rules = self.judge.rules.iter().filter(|(rule, made)| is_of_stream(**rule) && admits(&made.acl));
+        let stays = |made: &Made| made.absent.contains(&stream) && self.judge.was_told_to_stay(&made.acl);
+        let rules = self
+            .judge
+            .rules
+            .iter()
+            .filter(|(rule, made)| is_of_stream(**rule) && admits(&made.acl) && !stays(made));
         rules.map(|(rule, _)| *rule).collect()
     }
 }

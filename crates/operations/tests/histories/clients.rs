@@ -152,8 +152,22 @@ impl World {
             for partition in PARTITIONS {
                 self.judge.on_read(group, &log.records[partition], from[partition], may_skip)?;
             }
+            if self.judge.newcomers.contains(&group) && self.awaits_first_round(group, &place) {
+                self.judge
+                    .on_uncarried(log.records.iter().flatten().map(|record| (group, *record)).collect());
+            }
         }
         Ok(())
+    }
+
+    /// Returns true for a former source in which no round has seen the group yet. A commit there looks exactly like one of a
+    /// consumer that the move has forgotten, and the sync rewinds it.
+    fn awaits_first_round(&self, group: Group, Place(site, topic): &Place) -> bool {
+        let catalog = &self.fleet.catalog;
+        catalog.links.values().filter(|link| destination(link) == *site).any(|link| {
+            link.mirrors.get(topic).is_some_and(|mirror| mirror.former_source.is_some())
+                && catalog.saved_position(&link.key(topic), &group.id(), 0).is_none()
+        })
     }
 
     /// Commits the ends of the log as a consumer does, and returns the offsets from which it has read.
@@ -184,8 +198,8 @@ impl World {
         let places = self.places_of(group).unwrap_or_default();
         for Place(site, topic) in places.clone() {
             let stream = self[site].topics[&topic].stream;
-            let is_first =
-                matches!(group.1, Reader::Visitor(_)) && !self.seats.contains_key(&(group, stream));
+            let is_first = matches!(group.1, Reader::Visitor(_))
+                && self.seats.insert((group, stream), Place(site, topic.clone())).is_none();
             if is_first && self.homes[&stream] == Place(site, topic.clone()) {
                 self.judge.newcomers.insert(group);
             }
@@ -220,15 +234,55 @@ impl World {
         if self.judge.revoked.contains(&rule) {
             self.settle_acls()?;
         }
-        self.place(rule, rule.stream().map_or(rule.owner(), |stream| self.homes[&stream].0));
+        let site = rule.stream().map_or(rule.owner(), |stream| self.homes[&stream].0);
+        // Neither can it see a grant on a group whose revoked copy it has kept, because the cluster does not change.
+        if self[site].acls.contains(&rule.acl()) && self.is_kept_for_moved_clients(site, &rule.acl()) {
+            return Ok(());
+        }
+        self.place(rule, site);
+        self.judge.granted.insert(rule);
         Ok(())
+    }
+
+    /// The manual tells the operator to repeat at the destination those changes of ACLs that a failover has missed.
+    pub fn repeat_missed_rules(&mut self, moved: &[(Stream, Place)]) {
+        for (stream, home) in moved {
+            for rule in self.judge.revoked.clone().into_iter().filter(|rule| rule.is_meant_for(*stream)) {
+                let revoked = rule.acl();
+                let is_copy = |acl: &&Acl| {
+                    (&acl.principal, acl.permission) == (&revoked.principal, revoked.permission)
+                        && (acl.operation == revoked.operation
+                            || (acl.operation, revoked.operation) == (Operation::Describe, Operation::Write))
+                };
+                let copies = self.on_topic(home).filter(is_copy).filter(|_| !matches!(rule, Rule::Join(_)));
+                for copy in Vec::from_iter(copies.chain([&revoked]).cloned()) {
+                    self.delete_acl(home.0, &copy);
+                }
+            }
+            for rule in self.judge.granted.clone().into_iter().filter(|rule| rule.is_meant_for(*stream)) {
+                let (acl, is_live) = (rule.acl(), self.judge.rules.contains_key(&rule));
+                if is_live && rule.stream().is_some() && !self[home.0].acls.contains(&acl) {
+                    self.place(rule, home.0);
+                } else if is_live && rule.stream().is_none() && !self[home.0].acls.contains(&acl) {
+                    self.judge.rules.entry(rule).and_modify(|made| {
+                        made.absent.insert(*stream);
+                    });
+                }
+            }
+        }
     }
 
     fn place(&mut self, rule: Rule, site: Site) {
         let acl = rule.acl();
         self.create_acl(site, &acl);
         let absent = self.abroad(rule).into_iter().map(|(stream, _)| stream).collect();
-        let made = Made { acl, sites: BTreeSet::new(), is_from_abroad: site != rule.owner(), absent };
+        let made = Made {
+            acl,
+            sites: BTreeSet::new(),
+            is_from_abroad: site != rule.owner(),
+            is_disowned: false,
+            absent,
+        };
         self.judge.rules.entry(rule).or_insert(made).sites.insert(site);
     }
 
@@ -250,7 +304,8 @@ impl World {
             self.settle()?;
         }
         self.revoke_abroad(rule)?;
-        let Made { acl, mut sites, .. } = self.judge.rules.remove(&rule).expect("a possible event");
+        let Made { acl, mut sites, is_disowned, .. } =
+            self.judge.rules.remove(&rule).expect("a possible event");
         let stream = if let Rule::Distrust(_, stream) = rule { Some(stream) } else { rule.stream() };
         let home = stream.and_then(|stream| self.homes.get(&stream)).map(|home| home.0);
         // A tool may have created the grant in the standby too.
@@ -272,8 +327,22 @@ impl World {
                 self.delete_acl(site, &Acl { operation: Operation::Describe, ..acl.clone() });
             }
         }
+        if is_disowned && rule.stream().is_none() && !matches!(rule, Rule::Distrust(..)) {
+            self.delete_literal_copies(&acl);
+        }
         self.judge.revoked.insert(rule);
         Ok(())
+    }
+
+    /// Each pattern has its own user.
+    fn delete_literal_copies(&mut self, pattern: &Acl) {
+        for site in self.sites.clone() {
+            let is_copy =
+                |acl: &&Acl| acl.principal == pattern.principal && acl.permission == Permission::Allow;
+            for copy in Vec::from_iter(self[site].acls.iter().filter(is_copy).cloned()) {
+                self.delete_acl(site, &copy);
+            }
+        }
     }
 
     /// A pattern's revocation in its own cluster must lock out no clients that have left, so their cluster comes second.
@@ -304,8 +373,14 @@ impl World {
         let shared = Group(stream.0, Reader::Shared);
         let from = self.homes.insert(stream, to.clone()).expect("a stream with clients");
         self.judge.former_homes.remove(&to);
-        let acls = self[to.0].acls.clone();
-        for made in self.judge.rules.values_mut().filter(|made| to.0 == stream.0 && acls.contains(&made.acl))
+        let mut acls = self[to.0].acls.clone();
+        // A topic that was born abroad looks like one of the host's, for which its way back carries no older pattern.
+        acls.retain(|acl| stream.1 != Topic::New || !self.judge.was_told_to_stay(acl));
+        for made in self
+            .judge
+            .rules
+            .values_mut()
+            .filter(|made| to.0 == stream.0 && acls.contains(&made.acl) && made.acl.covers(&to.1))
         {
             made.absent.remove(&stream);
         }

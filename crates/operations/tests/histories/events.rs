@@ -229,6 +229,15 @@ pub enum Event {
 }
 
 impl Event {
+    /// Returns true if the event can change which topics a link mirrors, or will mirror after its next round.
+    pub fn changes_topics(self) -> bool {
+        self.stopped_link().is_some()
+            || matches!(
+                self,
+                Self::Create(_) | Self::ToggleNew | Self::Rebuild | Self::Resume | Self::Dismantle(_)
+            )
+    }
+
     pub fn stopped_link(self) -> Option<Via> {
         match self {
             Self::Drill(via, _)

@@ -56,9 +56,12 @@ impl World {
                 .mirrors
                 .keys()
                 .any(|topic| self.has_second_name(&Place(destination(link), topic.clone()))),
-            GroupWithoutOffset => running(link).iter().any(|mirror| {
-                self.strands_group(link, mirror) || self.has_group_below_earlier_skip(link, mirror)
-            }),
+            GroupWithoutOffset => {
+                let mirrors = running(link);
+                let below =
+                    Names::from_iter(mirrors.iter().flat_map(|mirror| self.groups_below(link, mirror)));
+                !below.is_empty() && finding.groups.first.iter().all(|id| below.contains(id))
+            }
             GroupOffsetObsolete => {
                 let mut groups = self.missed_by_failover();
                 groups.extend(self.visitors_without_new_record(link));
@@ -94,7 +97,7 @@ impl World {
         let mut acls = Vec::from_iter(on_mirrors.cloned());
         acls.retain(|acl| {
             (acl.permission, acl.operation) == (Permission::Deny, Operation::Read)
-                && acl.principal.ends_with("-app")
+                && (acl.principal.ends_with("-app") || self.awaits_source(to, acl))
         });
         // A site's patterns never return to it, so they do not cover its streams that come back under a prefix.
         let has_returned = |topic: &Arc<str>| {

@@ -63,6 +63,8 @@ pub struct Made {
     pub sites: BTreeSet<Site>,
     /// True if the rule was made while its stream's clients were in another cluster than their own.
     pub is_from_abroad: bool,
+    /// True if a link has been deleted or rebuilt since, so that the rule's copies are the operators' too.
+    pub is_disowned: bool,
     /// The streams to which this pattern was not promised, until they come to its cluster.
     pub absent: BTreeSet<Stream>,
 }
@@ -72,8 +74,12 @@ pub struct Judge {
     pub rules: BTreeMap<Rule, Made>,
     /// The revocations that a sync may not have seen yet.
     pub revoked: BTreeSet<Rule>,
+    /// The grants that a sync may not have seen yet.
+    pub granted: BTreeSet<Rule>,
     /// The streams that lived in the first site when the clients of the second came there.
     pub residents: BTreeMap<(Site, Site), BTreeSet<Stream>>,
+    /// True once a failback could not ask about a new topic of the standby, because the link did not select it.
+    pub has_unasked_resident: bool,
     /// The warnings of plans about what a link does to each site.
     pub warnings: BTreeSet<(Site, String)>,
     /// The ACLs that each site had when its group `Clerk` first ran. A group that does not exist has nothing to lose.
@@ -185,6 +191,12 @@ impl Judge {
     pub fn was_told(&self, site: Site, acl: &Acl) -> bool {
         let acl = acl.to_string();
         self.warnings.iter().any(|(about, text)| *about == site && text.contains(&acl))
+    }
+
+    /// Returns true if a plan has said that a way back leaves the ACL where it is.
+    pub fn was_told_to_stay(&self, acl: &Acl) -> bool {
+        let acl = acl.to_string();
+        self.warnings.iter().any(|(_, text)| text.starts_with("these ACLs stay on") && text.contains(&acl))
     }
 
     fn trusts(&self, from: Site, to: Site, hops_max: usize) -> bool {
@@ -363,13 +375,24 @@ impl World {
                         || self.judge.was_told(place.0, acl)
                         || self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)))
             };
-            let is_lagging =
-                self.is_kept_for_moved_clients(place.0, acl) || self.judge.kept_grants.contains(acl);
+            let is_lagging = self.is_kept_for_moved_clients(place.0, acl)
+                || self.judge.kept_grants.contains(acl)
+                || self.awaits_source(place.0, acl);
             if !is_lagging && !self.judge.rules.iter().any(is_meant) {
                 return Err(self.opening(acl, place, is_own));
             }
         }
         Ok(())
+    }
+
+    /// Returns true if the ACL is the copy of a link that cannot see a revocation, because its source is down.
+    pub fn awaits_source(&self, site: Site, acl: &Acl) -> bool {
+        let catalog = &self.fleet.catalog;
+        catalog.links.values().any(|link| {
+            !self.is_up(source(link))
+                && record::state(catalog, &link.id, &record::binding(acl)).is_some()
+                && self.leads_to(destination(link), site, 3)
+        })
     }
 
     /// Returns true if a link keeps this revoked grant on a group, because its user has a topic that has stopped at the link's
@@ -413,9 +436,10 @@ impl World {
                 Rule::Join(_) => self[home.0].acls.contains(acl),
                 Rule::Hide(_) => true,
                 _ if self.is_hidden(stream, acl) || absent.contains(&stream) => true,
-                // A topic that the moved clients have left behind looks exactly like one of the cluster's own.
-                Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
-                    if stream.1 == Topic::New && home.0 != stream.0 && self.is_listed_as_own(home) =>
+                // A write pattern opens no topic that was created before it had arrived, and its link names it.
+                Rule::WriteFamily(_)
+                    if stream.1 == Topic::New
+                        && self.sites.iter().any(|site| self.judge.was_told(*site, acl)) =>
                 {
                     true
                 }
@@ -434,15 +458,6 @@ impl World {
             }
         }
         Ok(())
-    }
-
-    fn is_listed_as_own(&self, Place(site, topic): &Place) -> bool {
-        let mut links = self.fleet.catalog.links.values().filter(|link| destination(link) == *site);
-        let takes_it_home = |link: &Arc<Link>| {
-            source(link) == *site && link.homes.way_back.is_some() && link.mirrors.contains_key(topic)
-        };
-        links.any(|link| link.homes.own.as_ref().is_some_and(|own| own.topics.contains_key(topic)))
-            && !self.fleet.catalog.links.values().any(takes_it_home)
     }
 
     fn reports_refusal(&self, Place(site, topic): &Place, grant: &Acl) -> bool {

@@ -6,7 +6,7 @@ use crate::events::Rule::*;
 use crate::events::Site::*;
 use crate::events::Topic::*;
 use crate::events::Writers::*;
-use crate::events::{Edge, Stream, Via};
+use crate::events::{Edge, Group, Reader, Stream, Via};
 use crate::known::assert_no_fault;
 
 const PAIR: &[Edge] = &[Edge(East, West, Plain)];
@@ -86,4 +86,122 @@ fn the_writers_of_a_pattern_can_return_from_a_third_cluster_in_waves() {
     let away = [Failover(OUT), Resume, Create(new), Switch(Via(West, South, 0), Unasked)];
     let events = [&away[..], &[Wave(Via(South, West, 0), new, Unasked), Settle]].concat();
     assert_no_fault(&edges, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
+}
+
+#[test]
+fn a_revocation_after_the_deletion_of_a_migrated_link_locks_no_reader_out() {
+    let events = [Migrate(OUT, Unasked), Dismantle(OUT), Dismantle(OUT), Revoke(ReadFamily(East))];
+    assert_no_fault(&[Edge(East, West, Split)], &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn a_topic_that_has_yet_to_go_home_is_treated_like_a_stopped_mirror() {
+    let new = Stream(East, New);
+    let start = [Switch(OUT, Unasked), Create(new), Wave(HOME, ORDERS, Unasked)];
+    for end in [&[Revoke(ReadFamily(East))][..], &[Grant(Join(new)), Leave(HOME)]] {
+        assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadFamily(East))], &[&start, end].concat());
+    }
+}
+
+#[test]
+fn a_topic_that_moved_clients_have_created_does_not_become_the_hosts_own() {
+    let edges = [Edge(East, West, Plain), Edge(West, East, Plain)];
+    let events = [Switch(OUT, Unasked), Create(Stream(East, New)), Wave(HOME, ORDERS, Unasked), Leave(HOME)];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East)), Create(Stream(West, A))], &events);
+}
+
+#[test]
+fn a_rebuilt_home_keeps_its_pattern_for_a_new_topic() {
+    let before = [Create(ORDERS), Create(Stream(East, B)), Grant(ReadFamily(East))];
+    let rebuilt = [Failover(OUT), Rebuild, Resume, Wave(HOME, ORDERS, Unasked)];
+    let events = [Failover(HOME), Create(Stream(East, New)), Resume, Settle];
+    assert_no_fault(PAIR, &before, &[rebuilt, events].concat());
+}
+
+#[test]
+fn a_pattern_that_is_newer_than_a_wave_is_named_as_expanded() {
+    let second = Stream(East, B);
+    let waves = [Wave(OUT, second, Unasked), Grant(ReadFamily(East)), Wave(OUT, ORDERS, Unasked)];
+    let events = [&waves[..], &[Create(Stream(East, New)), Settle]].concat();
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(second)], &events);
+}
+
+#[test]
+fn a_write_pattern_returns_from_a_third_cluster_also_for_a_new_topic() {
+    let (edges, further) = ([Edge(East, West, Plain), Edge(West, South, Plain)], Via(West, South, 0));
+    let trip = [Switch(OUT, Unasked), Switch(further, Unasked), Switch(Via(South, West, 0), Unasked)];
+    let events = [&trip[..], &[Create(Stream(East, New)), Settle]].concat();
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
+}
+
+#[test]
+fn a_new_topic_from_a_third_cluster_ends_no_pattern() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain), Edge(South, West, Plain)];
+    let events =
+        [Switch(OUT, Unasked), Wave(Via(West, South, 0), ORDERS, Unasked), Create(Stream(East, New)), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn a_drill_brings_no_revoked_grant_to_a_second_standby() {
+    let edges = [Edge(East, West, Prefixed), Edge(East, South, Prefixed), Edge(West, South, Plain)];
+    let events = [Drill(OUT, Group(South, Reader::Shared)), Revoke(Write(ORDERS)), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Write(ORDERS))], &events);
+}
+
+#[test]
+fn the_copy_of_a_pattern_stays_on_the_mirror_of_a_parallel_way_back() {
+    let (edges, theirs) = ([Edge(East, West, Plain), Edge(West, East, Plain)], Stream(West, B));
+    let before = [Create(ORDERS), Grant(ReadAll(East)), Create(theirs), Create(Stream(West, Audit))];
+    let drilled =
+        [Switch(OUT, Unasked), Wave(HOME, theirs, Unasked), Drill(OUT, Group(East, Reader::Queue)), Resume];
+    assert_no_fault(&edges, &before, &[&drilled[..], &[Failover(HOME), Resume, Settle]].concat());
+}
+
+#[test]
+fn a_former_source_denies_whom_its_own_source_denies() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(East, South, Prefixed),
+        Edge(West, East, Plain),
+        Edge(South, East, Plain),
+    ];
+    let before = [Create(Stream(West, B)), Grant(ReadAll(West)), Create(Stream(South, A))];
+    let tour = [Via(South, East, 0), OUT, HOME, Via(East, South, 1)].map(|via| Switch(via, Unasked));
+    assert_no_fault(&edges, &before, &[&tour[..], &[Settle]].concat());
+}
+
+#[test]
+fn the_origins_pattern_opens_no_mirror_of_a_parallel_link() {
+    let edges = [
+        Edge(East, South, Prefixed),
+        Edge(West, South, Plain),
+        Edge(South, East, Plain),
+        Edge(South, West, Prefixed),
+    ];
+    let moves = [Failover(Via(West, South, 0)), Resume, Switch(Via(South, East, 0), Unasked)];
+    let events = [&moves[..], &[Grant(ReadAll(East)), Settle]].concat();
+    assert_no_fault(&edges, &[Create(Stream(West, A)), Create(Stream(South, Audit))], &events);
+}
+
+#[test]
+fn a_topic_that_the_clients_have_left_behind_keeps_its_writers() {
+    let events = [
+        Wave(OUT, ORDERS, Unasked),
+        Create(Stream(East, New)),
+        Switch(HOME, Unasked),
+        Revoke(WriteFamily(East)),
+    ];
+    assert_no_fault(PAIR, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
+}
+
+#[test]
+fn a_former_host_brings_no_revoked_pattern_to_a_third_cluster() {
+    let edges = [(East, West), (East, South), (West, East), (West, South), (South, East), (South, West)];
+    let trip = [Switch(Via(West, South, 0), Unasked), Migrate(Via(South, West, 0), Unasked)];
+    assert_no_fault(
+        &edges.map(|(from, to)| Edge(from, to, Plain)),
+        &[Create(ORDERS), Create(Stream(West, A)), Grant(WriteFamily(West))],
+        &[trip, [Revoke(WriteFamily(West)), Settle]].concat(),
+    );
 }

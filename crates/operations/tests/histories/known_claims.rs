@@ -310,3 +310,39 @@ fn a_write_grant_whose_request_had_no_response_leaves_a_later_mirror() {
     ];
     assert_no_fault(&edges, &[Create(ORDERS), Grant(Write(ORDERS))], &events);
 }
+
+#[test]
+fn a_revert_undoes_the_drill_of_a_group_that_a_failover_has_missed() {
+    let home = Via(West, East, 0);
+    let missed = [Produce(ORDERS, 0), Consume(JOB), Failover(OUT), Resume, Produce(ORDERS, 1), Settle];
+    let events = [&missed[..], &[Drill(home, JOB), Resume, Settle, Leave(home)]].concat();
+    assert_no_fault(PAIR, &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn no_commit_goes_back_to_a_mirror_whose_link_would_overwrite_it() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Prefixed), Edge(South, East, Prefixed)];
+    let reads = Consume(Group(South, Visitor(East)));
+    assert_no_fault(
+        &edges,
+        &[Create(ORDERS)],
+        &[reads, Produce(ORDERS, 0), Switch(OUT, Unasked), reads, Settle],
+    );
+}
+
+#[test]
+fn a_carried_group_follows_the_source_after_a_failover_has_missed_its_last_commit() {
+    let (reads, home) = (Consume(Group(East, Shared)), Via(West, East, 0));
+    let wave = [Wave(OUT, ORDERS, Unasked), Settle, Produce(ORDERS, 1), Copy(home), reads];
+    let events = [wave, [Failover(OUT), Produce(ORDERS, 1), reads, Resume, Settle]].concat();
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(Stream(East, B)), reads], &events);
+}
+
+#[test]
+fn a_missed_group_is_no_own_reader_although_another_link_has_copied_it() {
+    let (shared, home) = (Group(East, Shared), Via(West, East, 0));
+    let missed = [Consume(shared), Failover(OUT), Resume, Produce(ORDERS, 0), Settle];
+    let events =
+        [&missed[..], &[Drill(home, shared), Resume, Switch(Via(East, West, 1), Unasked), Settle]].concat();
+    assert_no_fault(&[Edge(East, West, Split)], &[Create(ORDERS), Create(Stream(East, B))], &events);
+}

@@ -69,6 +69,7 @@ impl World {
             Mishap::Departure => {
                 self.fail_over(&link.id)?;
                 self.phase = Phase::Normal;
+                self.run_acl_syncs()?;
                 return self.judge_claims(&self.running_links(), Rest::AfterMishap);
             }
         }

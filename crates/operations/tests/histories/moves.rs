@@ -50,7 +50,8 @@ impl World {
             source(other) == site
                 && (!other.mirrors.is_empty()
                     || has_migrated(other)
-                    || other.operations.number == 0 && self.is_operators(other))
+                    || self.is_operators(other)
+                        && (other.operations.number == 0 || destination(other) != source(&link)))
         };
         if !self.running_links().iter().any(|other| leaves(other)) {
             self.create_acl(site, &tester());
@@ -58,9 +59,8 @@ impl World {
         } else if link.prefix().is_empty() || self.sites.len() > 2 {
             return Ok(());
         }
-        // The test runs no group that has work of its own at the destination, or offsets that a failover has left there.
+        // The test runs no group that has work of its own at the destination.
         let is_guest = matches!(group.1, Reader::Job | Reader::Shared)
-            && !self.judge.left_unsynced.contains(&group)
             && self.places_of(group).is_some_and(|places| places.iter().all(|place| place.0 != site));
         for (stream, place) in self.copies(&link) {
             if is_guest && group.streams().contains(&stream) {
@@ -137,6 +137,7 @@ impl World {
         self.phase = Phase::Outage(id.clone(), source(&link));
         self.run(id, OperationRequest::FailOver)?;
         if link.prefix().is_empty() {
+            self.repeat_missed_rules(&self.copies(&link));
             return self.move_clients(&link, self.copies(&link));
         }
         for (stream, place) in self.copies(&link) {
@@ -241,6 +242,7 @@ impl World {
     fn disown_acls(&mut self) {
         for made in self.judge.rules.values_mut() {
             made.sites.extend(&self.sites);
+            made.is_disowned = true;
         }
     }
 
@@ -256,6 +258,10 @@ impl World {
         self.phase = Phase::Normal;
         self.delete_acl(destination(&link), &tester());
         self.recover_opposite_links()?;
+        let residents = self.judge.residents.get(&(destination(&link), source(&link)));
+        self.judge.has_unasked_resident |= have_moved
+            && self.excludes_new
+            && residents.is_some_and(|streams| streams.iter().any(|stream| stream.1 == Topic::New));
         let is_rebuilt = self[source(&link)].topics.is_empty();
         let decided = if have_moved { self.plan_failback(&link) } else { self.plan_revert(&link) };
         let doomed = Vec::from_iter(decided.iter().flat_map(|decided| decided.plan.doomed.keys().cloned()));
@@ -308,6 +314,10 @@ impl World {
             return Ok(());
         }
         let request = accepted?;
+        // The whole link takes its groups along, so one that has to stay behind cannot work on its mirrors.
+        for (stream, _) in moved.iter().filter(|_| wave.is_none()) {
+            self.judge.carried.remove(&Group(stream.0, Reader::Shared));
+        }
         if let OperationRequest::Carrying { groups, .. } = &request {
             let shared = self.sites.iter().map(|site| Group(*site, Reader::Shared));
             self.judge.carried.extend(shared.filter(|group| groups.contains(&*group.id())));
@@ -326,6 +336,10 @@ impl World {
             return self.apply(Action::DeleteMirror { mirror: link.key(topic) });
         }
         self.disown_acls();
+        // No round follows a revocation after the link's deletion.
+        for rule in self.judge.revoked.clone() {
+            self.delete_acl(destination(link), &rule.acl());
+        }
         self.fleet.memories.remove(&link.id);
         self.apply(Action::DeleteLink { link: link.id.clone() })
     }

@@ -29,10 +29,12 @@ impl World {
         let at_source =
             self[source(link)].topics.keys().filter(|name| catalog.routes().reversal(link, name).is_none());
         let at_source = Topics::from_iter(at_source.map(|name| link.mirror_name(name).into()));
+        let mirrors = DestinationMirrors::of(catalog, link);
         let input = PatternInput {
             destination: &Authorizer::new(&rules, acls),
-            other_topics: &self[site].topics.keys().cloned().collect(),
-            stopped: &DestinationMirrors::of(catalog, link).stopped,
+            other_topics: &(&self[site].topics.keys().cloned().collect::<Topics>()
+                - &mirrors.created_by_clients),
+            stopped: &mirrors.stopped,
             at_source: self.is_up(source(link)).then_some(&at_source),
             missing_denies: &MissingDenies::from_iter(&denies),
         };

@@ -13,9 +13,14 @@ impl World {
             return Ok(());
         }
         self.note(|| format!("{event:?}"));
-        // Records and offsets may lag at a stop, but it would not follow a new topic or grant that no round has seen.
-        if event.stopped_link().is_some() {
-            self.settle_acls()?;
+        // Records, offsets and ACLs may lag at a failover, but it would not follow a topic that no round has seen.
+        let is_hasty = self.has_settled_topics && matches!(event, Event::Drill(..) | Event::Failover(_));
+        if let Some(via) = event.stopped_link() {
+            if is_hasty {
+                self.run_acl_syncs_without(via.0)?
+            } else {
+                self.settle_acls()?
+            }
             if !self.is_possible(event) {
                 return Ok(());
             }
@@ -67,6 +72,7 @@ impl World {
             Event::Dismantle(via) => self.dismantle(&link(via))?,
             Event::Leave(via) => self.leave(&link(via).id)?,
         }
+        self.has_settled_topics &= !event.changes_topics();
         Ok(())
     }
 
@@ -132,7 +138,9 @@ impl World {
             | Event::SyncOffsets(via, _) => runs(via),
             Event::ChooseBlocks => true,
             Event::Forgotten(stream) => is_live(stream) && !self.judge.former_homes.is_empty(),
-            Event::Settle | Event::Restart | Event::Weeks | Event::SkipHistory | Event::ToggleNew => true,
+            Event::Settle | Event::Restart | Event::Weeks | Event::SkipHistory => true,
+            // A way back that selects such a topic takes it, like any other new topic.
+            Event::ToggleNew => !self.judge.has_unasked_resident,
             Event::Trial(via, mishap) => may_stop(via, &|link| self.may_strike(via, link, mishap)),
             Event::Drill(via, _) => may_stop(via, &|_| true),
             Event::Failover(via) => may_stop(via, &|link| self.can_reverse(link) || syncs_back(link)),
@@ -218,7 +226,14 @@ impl World {
                 if self.link(id).prefix().is_empty() && destination(&self.link(id)) == site =>
             {
                 let residents = self.judge.residents.get(&(site, *down));
-                residents.is_some_and(|streams| streams.contains(&Stream(owner, Topic::A))).then_some(*down)
+                let mut ways_back =
+                    self.fleet.catalog.links.values().filter(|link| link.homes.way_back.is_some());
+                let is_running = ways_back.any(|back| {
+                    (source(back), destination(back)) == (site, *down) && !back.mirrors.is_empty()
+                });
+                residents
+                    .is_some_and(|streams| !is_running && streams.contains(&Stream(owner, Topic::A)))
+                    .then_some(*down)
             }
             _ => None,
         };

@@ -1,6 +1,7 @@
 //! Plays a failback that empties the diverged partitions, and the search for the groups that need their history.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use actors::lifecycle::preflight::failback::FailbackPlan;
 use actors::lifecycle::preflight::failback::skip::SkipPlan;
@@ -128,6 +129,21 @@ impl World {
                 && from.topics.get(&at.topic).is_some_and(|original| original.starts[index] < start)
                 && from.positions_at(&at).any(|(_, offset)| offset < start)
         })
+    }
+
+    /// Returns the groups for which one of the two functions above holds.
+    pub fn groups_below(&self, link: &Link, mirror: &MirrorTopic) -> Vec<Arc<str>> {
+        if !self.strands_group(link, mirror) && !self.has_group_below_earlier_skip(link, mirror) {
+            return Vec::new();
+        }
+        let starts = self[destination(link)].topics[&mirror.name].starts;
+        let mut groups = Vec::new();
+        for index in PARTITIONS {
+            let at = partition(&mirror.source_topic, index);
+            let below = self[source(link)].positions_at(&at).filter(|(_, offset)| *offset < starts[index]);
+            groups.extend(below.map(|(id, _)| id.as_str().into()));
+        }
+        groups
     }
 
     /// Nothing refuses a failover, so the link must name each group that it strands, once its offset sync has had a round.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Log};
 use crate::events::{Edge, Event, Group, Requests, Site, Stream};
-use crate::fleet::{Fleet, source};
+use crate::fleet::{Fleet, destination, running, source};
 use crate::judge::{Fault, Judge, Played};
 
 /// A change passes at most four links, and each needs one round to make it and one to record it.
@@ -72,6 +72,8 @@ pub struct World {
     pub seats: BTreeMap<(Group, Stream), Place>,
     /// True from a failed request until the links have settled.
     pub has_doubt: bool,
+    /// True if the links have settled since the last change of their topics.
+    pub has_settled_topics: bool,
     pub access: Inputs,
     pub data: Inputs,
     /// The versions of both inputs when the claims were last judged.
@@ -114,6 +116,7 @@ impl World {
             homes: BTreeMap::new(),
             seats: BTreeMap::new(),
             has_doubt: false,
+            has_settled_topics: false,
             access: Inputs::default(),
             data: Inputs::default(),
             claims_judged_at: (0, 0),
@@ -177,6 +180,7 @@ impl World {
             | Action::RecordOwnReaders { .. } => (false, true),
             Action::RecordAcls { .. }
             | Action::RecordOwnResources { .. }
+            | Action::RecordGuests { .. }
             | Action::RecordDenies { .. }
             | Action::RecordDenials { .. }
             | Action::RecordRevocations { .. } => (true, false),
@@ -255,13 +259,34 @@ impl World {
 
     /// Auto-create runs too, because the ACLs depend on the mirrors.
     pub fn run_acl_syncs(&mut self) -> Played {
-        self.until_unchanged(|world, link| world.sync_access(link, Requests::Answered))
+        self.until_unchanged(|world, link| world.sync_access(link, Requests::Answered))?;
+        // The task that keeps mirrors read-only needs no source.
+        let links = self
+            .fleet
+            .catalog
+            .links
+            .values()
+            .filter(|link| self.is_up(destination(link)) && !self.is_running(link));
+        for link in Vec::from_iter(links.cloned()) {
+            self.close_mirrors(&link, &running(&link).iter().map(|mirror| mirror.name.clone()).collect())?;
+        }
+        Ok(())
+    }
+
+    /// Only the links from this site fall behind.
+    pub fn run_acl_syncs_without(&mut self, site: Site) -> Played {
+        self.until_unchanged(|world, id| match source(&world.link(id)) == site {
+            true => Ok(()),
+            false => world.sync_access(id, Requests::Answered),
+        })
     }
 
     pub fn settle_acls(&mut self) -> Played {
         self.run_acl_syncs()?;
         if self.phase == Phase::Normal {
             self.judge.revoked.clear();
+            self.judge.granted.clear();
+            self.has_settled_topics = true;
         }
         self.judge_access()
     }
