@@ -320,6 +320,11 @@ impl World {
                 sites.remove(&Site::West);
             }
         }
+        // Once a topic has lived in three clusters, the manual's rule for chains applies to its DENY ACLs.
+        let hosts = self.sites.iter().filter(|site| stream.is_some_and(|stream| self.judge.has_lived_at.contains(&(stream, **site))));
+        if matches!(rule, Rule::Hide(_)) && hosts.clone().count() > 2 {
+            sites.extend(hosts);
+        }
         for site in sites.into_iter().chain(home) {
             self.delete_acl(site, &acl);
             // The manual tells operators to revoke the parts too that no round has deleted since a stop.

@@ -130,7 +130,7 @@ impl World {
         self[place.0].topics.iter().any(|(name, log)| log.stream == stream && *name != place.1)
     }
 
-    /// Returns the visitors that the source lacks and that have read only what a former source had at its reversal. The clusters
+    /// Returns the visitors that the source topic lacks and that have read only what a former source had at its reversal. The clusters
     /// then look exactly as if a group had left with the clients and ended, so the link asks the operator to decide.
     pub fn visitors_without_new_record(&self, link: &Link) -> impl Iterator<Item = Group> {
         let seats = self.seats.iter().filter(move |((group, _), Place(site, topic))| {
@@ -141,7 +141,8 @@ impl World {
             };
             matches!(group.1, Reader::Visitor(_))
                 && *site == destination(link)
-                && !self[source(link)].groups.contains_key(&group.id())
+                && original(link, &partition(topic, 0))
+                    .is_some_and(|at| self[source(link)].position(&group.id(), &at).is_none())
                 && former.is_some_and(|former| {
                     former.topic.ends.iter().enumerate().all(|(index, end)| is_old(index, end))
                 })

@@ -234,12 +234,18 @@ impl World {
         self.judge.on_rebuild(site, &self.homes, &copied);
         self.seats.retain(|_, seat| seat.0 != site);
         self.judge.former_homes.retain(|place| place.0 != site);
-        self.disown_acls();
+        if let Phase::Outage(id, _) = &self.phase {
+            self.disown_acls(destination(&self.link(id)));
+        }
         Ok(())
     }
 
     /// The product has warned the operators that the copies of ACLs are theirs from now on.
-    fn disown_acls(&mut self) {
+    fn disown_acls(&mut self, site: Site) {
+        // No round will follow the latest revocations.
+        for rule in self.judge.revoked.clone() {
+            self.delete_acl(site, &rule.acl());
+        }
         for made in self.judge.rules.values_mut() {
             made.sites.extend(&self.sites);
             made.is_disowned = true;
@@ -335,11 +341,7 @@ impl World {
         if let Some(topic) = link.mirrors.keys().next() {
             return self.apply(Action::DeleteMirror { mirror: link.key(topic) });
         }
-        self.disown_acls();
-        // No round follows a revocation after the link's deletion.
-        for rule in self.judge.revoked.clone() {
-            self.delete_acl(destination(link), &rule.acl());
-        }
+        self.disown_acls(destination(link));
         self.fleet.memories.remove(&link.id);
         self.apply(Action::DeleteLink { link: link.id.clone() })
     }
