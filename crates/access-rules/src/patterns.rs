@@ -14,7 +14,9 @@ use kafka::authorizer::{Authorizer, Resource, host};
 use settings::link_keys::ACL_SYNC_MODE;
 
 use crate::deny_overlap::{MissingDenies, blocked_remark};
-use crate::grants::{Topics, covers_any, grants_write, is_lockstep_topic, matching, narrowed};
+use crate::grants::{
+    Topics, applying_to, covers_any, grants_write, is_lockstep_topic, is_part_of, matching, narrowed,
+};
 use crate::mirrors::DestinationMirrors;
 use crate::record;
 use crate::settings::{AclSettings, WriteOnMirrors};
@@ -209,8 +211,21 @@ pub fn is_blocked_for_good(
     })
 }
 
-/// Returns the parts of the grants of ALL that the link has created whole. They would outlast its revocation.
-pub fn needless_parts(catalog: &Catalog, link: &Link) -> Vec<Acl> {
+fn may_be_part(acl: &Acl) -> bool {
+    [Operation::Read, Operation::DescribeConfigs].contains(&acl.operation)
+        && grants_write(&Acl { operation: Operation::All, ..acl.clone() })
+}
+
+/// Returns the source's own grants that could be taken for parts, because their users also have a grant of ALL.
+pub fn original_parts(at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+    let wholes = at_source.iter().filter(|acl| acl.operation == Operation::All && grants_write(acl));
+    let users = BTreeSet::from_iter(wholes.map(|acl| &acl.principal));
+    at_source.iter().filter(|acl| may_be_part(acl) && users.contains(&acl.principal)).cloned().collect()
+}
+
+/// Returns the parts of the grants of ALL that the link has created whole. They would outlast its revocation. `originals`
+/// are the last known [`original_parts`].
+pub fn needless_parts(catalog: &Catalog, link: &Link, originals: &BTreeSet<Acl>) -> Vec<Acl> {
     if !catalog.routes().has_stopped_mirror(link) {
         return Vec::new();
     }
@@ -219,8 +234,9 @@ pub fn needless_parts(catalog: &Catalog, link: &Link) -> Vec<Acl> {
     let mirrors = DestinationMirrors::of(catalog, link);
     let is_needless = |acl: &&Acl| {
         let whole = Acl { operation: Operation::All, ..(*acl).clone() };
-        [Operation::Read, Operation::DescribeConfigs].contains(&acl.operation)
-            && grants_write(&whole)
+        may_be_part(acl)
+            && !applying_to(originals, &acl.resource_name).iter().any(|original| is_part_of(acl, original))
+            && !originals.contains(*acl)
             && written.contains_key(&whole)
             && covers_any(acl, &mirrors.stopped)
             && !covers_any(acl, &mirrors.mirrored)

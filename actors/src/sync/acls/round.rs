@@ -111,6 +111,7 @@ impl AclSync {
         let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &probe_gate)).await?;
         let Some(Planned { mut plan, recorded, stopped, view }) = planned else { return Ok(()) };
         sync_state.view = Some(view);
+        sync_state.patterns.original_parts = Some(std::mem::take(&mut plan.original_parts));
         self.report_access(&plan.findings, found).await;
         // A DENY outside the filters is recorded if it holds back a withheld ACL.
         let coming =

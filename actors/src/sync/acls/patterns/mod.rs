@@ -96,11 +96,11 @@ pub(super) async fn create_after_repair(
     create_after_stop(context, attempt, &applied.catalog, link, patterns).await.map(drop)
 }
 
-/// This needs no source, so an operator who revokes a grant of ALL during an outage leaves no READ behind.
-async fn delete_parts(attempt: Attempt<'_>) -> Result<(), Failure> {
+/// Stands in for the round during an outage, so that an operator who revokes a grant of ALL leaves no READ behind.
+async fn delete_parts(attempt: Attempt<'_>, originals: &BTreeSet<Acl>) -> Result<(), Failure> {
     let applied = attempt.catalog.applied();
     let Some(link) = applied.catalog.links.get(attempt.link) else { return Ok(()) };
-    let parts = needless_parts(&applied.catalog, link);
+    let parts = needless_parts(&applied.catalog, link, originals);
     if parts.is_empty() {
         return Ok(());
     }
@@ -120,6 +120,8 @@ pub(super) struct PatternUpkeep {
     unfinished_stops: usize,
     /// Each failure moves the next attempt to another broker.
     failures: usize,
+    /// `None` until a round on this node has read the source.
+    pub original_parts: Option<BTreeSet<Acl>>,
 }
 
 impl PatternUpkeep {
@@ -142,8 +144,14 @@ impl PatternUpkeep {
         self.report(withdrawn, "a prefixed or wildcard ACL still allows writes to a mirror topic", found);
         let created = self.create(context, attempt).await;
         self.report(created, "the prefixed and wildcard ACLs of stopped topics are not created yet", found);
-        let deleted = Box::pin(delete_parts(attempt)).await;
-        self.report(deleted, "the parts of grants that a stop has created whole are not deleted yet", found);
+        if let Some(originals) = self.original_parts.as_ref().filter(|_| context.clusters.has_outage()) {
+            let deleted = Box::pin(delete_parts(attempt, originals)).await;
+            self.report(
+                deleted,
+                "the parts of grants that a stop has created whole are not deleted yet",
+                found,
+            );
+        }
         for (pattern, obstacle) in &self.obstacles {
             let remark = format!(
                 "is not granted on new topics, because {obstacle}: create it manually if it is needed"

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use broker::{Caller, Fault};
+use broker::{Caller, Fault, Stop};
 use kafka::ErrorCode;
 use kafka::api::acls::Operation::{self, Delete, Describe, DescribeConfigs, Read, Write};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -237,6 +237,23 @@ async fn withholding_takes_only_the_right_to_change_a_mirror() {
         sleep(SETTLED).await;
         node.west().revoke(&grant);
         assert_eq!(allowed(node.west()), [], "no part outlasts the grant");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_deletes_only_those_parts_of_a_grant_that_the_source_lacks() {
+    let whole = "ALLOW User:a ALL TOPIC LITERAL orders *";
+    for is_outage in [false, true] {
+        let node = TestNode::with_acls(&[whole, READS_ORDERS], &[]).await;
+        node.link_east_west(&["orders"]).await;
+        if is_outage {
+            node.east().stop_broker(1, Stop::Crash);
+        }
+        node.plan_and_run(OUT, "failover", json!({})).await;
+        sleep(SETTLED).await;
+        node.west().revoke(whole);
+        let allowed = [Read, DescribeConfigs].map(|operation| node.west().allows(operation, "orders"));
+        assert_eq!(allowed, [true, false], "{is_outage}");
     }
 }
 
