@@ -10,7 +10,7 @@ use kafka::api::acls::{Acl, Permission};
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
 use crate::grants::{Topics, grants_change, is_lockstep_topic, is_topic_pattern, matching};
-use crate::mirrors::is_mirrored;
+use crate::mirrors::{covers_a_mirror, is_mirrored};
 use crate::other_links::own_denies;
 use crate::own_topics::ReadTopics;
 use crate::prefix::ResourcePrefixes;
@@ -134,7 +134,9 @@ impl Reading {
                 // A reading of very many ACLs has only the selected ones.
                 let acl = from_binding(key).filter(|acl| settings.selects(acl))?;
                 if !at_source.contains(&acl) {
-                    return Some((key.clone(), None));
+                    // The way back knows the standby's new topics by the grants of its own writers.
+                    let is_of_resident = grants_change(&acl) && !covers_a_mirror(back, &acl);
+                    return (!is_of_resident).then(|| (key.clone(), None));
                 }
                 let is_in_both = self.acls.contains(&acl)
                     && !closing.contains(&acl)

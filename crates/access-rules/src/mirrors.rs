@@ -90,7 +90,9 @@ impl DestinationMirrors {
                 false => drop(all.stopped.remove(&mirror.name)),
             }
         }
-        if catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty()) {
+        if link.guests.are_unlisted
+            || catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty())
+        {
             let from_elsewhere = links().filter(|other| other.source_cluster_id != link.source_cluster_id);
             let reversed = from_elsewhere.flat_map(|other| {
                 other.mirrors.values().filter(move |mirror| catalog.routes().leads_home(other, mirror))

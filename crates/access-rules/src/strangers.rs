@@ -25,11 +25,14 @@ pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &
 pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: &str) -> Option<&'a Link> {
     let routes = catalog.routes();
     let hop = routes.mirrors_at(&link.destination_cluster_id, topic).find(|hop| hop.is_copy())?;
-    let mut copies = routes.mirrors_at(&link.source_cluster_id, topic.strip_prefix(link.prefix())?);
+    let original = topic.strip_prefix(link.prefix())?;
+    let mut copies = routes.mirrors_at(&link.source_cluster_id, original);
     let is_stale = copies.any(|copy| {
-        copy.link.source_cluster_id == hop.link.source_cluster_id
-            && copy.mirror.is_fenced()
+        copy.mirror.is_fenced()
             && !copy.mirror.is_promoted()
+            && routes
+                .feeders(&link.source_cluster_id, &copy.mirror.name)
+                .contains(&*hop.link.source_cluster_id)
     });
     is_stale.then_some(hop.link)
 }

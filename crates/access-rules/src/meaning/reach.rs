@@ -20,7 +20,7 @@ use crate::grants::{
 };
 use crate::own_topics;
 use crate::settings::AclSettings;
-use crate::strangers::{is_foreign_deny, other_route};
+use crate::strangers::{is_foreign_deny, other_route, route_past_stopped_copy};
 
 /// A link records a limited number of ACLs, and the copies for single mirrors must leave room for the others.
 pub const COPIES_MAX: usize = catalog::acls::ACLS_MAX / 2;
@@ -135,7 +135,11 @@ impl Reach {
 }
 
 fn is_foreign_mirror(input: AccessInput<'_>, acl: &Acl, topic: &str) -> bool {
-    !input.link.mirrors.contains_key(topic) && other_route(input.catalog, input.link, acl, topic).is_some()
+    let AccessInput { catalog, link, .. } = input;
+    !link.mirrors.contains_key(topic)
+        && other_route(catalog, link, acl, topic)
+            .or_else(|| route_past_stopped_copy(catalog, link, topic))
+            .is_some()
 }
 
 /// Returns an own topic of the destination, or a mirror from elsewhere, on which the grant would allow something new.

@@ -174,7 +174,7 @@ impl World {
             Rule::ReadFamily(site) | Rule::WriteFamily(site) | Rule::ReadAll(site) => site == stream.0,
             _ => false,
         };
-        let stays = |made: &Made| made.absent.contains(&stream) && self.judge.was_told_to_stay(&made.acl);
+        let stays = |made: &Made| self.judge.leaves_behind(stream, &made.acl);
         let rules = self
             .judge
             .rules

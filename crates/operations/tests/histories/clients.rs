@@ -128,7 +128,11 @@ impl World {
     }
 
     pub fn consume(&mut self, group: Group) -> Played {
-        for place in self.places_of(group).unwrap_or_default() {
+        let places = self.places_of(group).unwrap_or_default();
+        if places.iter().all(|place| self.homes.values().any(|home| home == place)) {
+            self.judge.left_unsynced.remove(&group);
+        }
+        for place in places {
             if let Reader::Visitor(_) = group.1 {
                 let stream = self.log(&place).stream;
                 let is_first = self.seats.insert((group, stream), place.clone()).is_none();
@@ -146,7 +150,6 @@ impl World {
             let is_first = self.judge.anchored.insert(group) && !has_start;
             let may_skip = group.is_share_group() && is_first && !self.judge.configured.contains(&group);
             self.judge.started.insert(group);
-            self.judge.left_unsynced.remove(&group);
             self.judge.left_uncarried.remove(&group);
             let (log, from) = (self.log(&place).clone(), self.read_to_end(group, &place));
             for partition in PARTITIONS {
@@ -247,7 +250,13 @@ impl World {
     /// The manual tells the operator to repeat at the destination those changes of ACLs that a failover has missed.
     pub fn repeat_missed_rules(&mut self, moved: &[(Stream, Place)]) {
         for (stream, home) in moved {
-            for rule in self.judge.revoked.clone().into_iter().filter(|rule| rule.is_meant_for(*stream)) {
+            for rule in self
+                .judge
+                .revoked
+                .clone()
+                .into_iter()
+                .filter(|rule| rule.stream().is_none_or(|own| own == *stream))
+            {
                 let revoked = rule.acl();
                 let is_copy = |acl: &&Acl| {
                     (&acl.principal, acl.permission) == (&revoked.principal, revoked.permission)
@@ -321,7 +330,10 @@ impl World {
             }
         }
         // Once a topic has lived in three clusters, the manual's rule for chains applies to its DENY ACLs.
-        let hosts = self.sites.iter().filter(|site| stream.is_some_and(|stream| self.judge.has_lived_at.contains(&(stream, **site))));
+        let hosts = self
+            .sites
+            .iter()
+            .filter(|site| stream.is_some_and(|stream| self.judge.has_lived_at.contains(&(stream, **site))));
         if matches!(rule, Rule::Hide(_)) && hosts.clone().count() > 2 {
             sites.extend(hosts);
         }
@@ -378,9 +390,7 @@ impl World {
         let shared = Group(stream.0, Reader::Shared);
         let from = self.homes.insert(stream, to.clone()).expect("a stream with clients");
         self.judge.former_homes.remove(&to);
-        let mut acls = self[to.0].acls.clone();
-        // A topic that was born abroad looks like one of the host's, for which its way back carries no older pattern.
-        acls.retain(|acl| stream.1 != Topic::New || !self.judge.was_told_to_stay(acl));
+        let acls = self[to.0].acls.clone();
         for made in self
             .judge
             .rules

@@ -65,6 +65,7 @@ impl World {
             GroupOffsetObsolete => {
                 let mut groups = self.missed_by_failover();
                 groups.extend(self.visitors_without_new_record(link));
+                groups.extend(self.judge.ended.difference(&self.judge.started));
                 groups.extend(self.newcomers_ahead(link).chain(self.groups_that_never_arrived(link)));
                 has_groups(groups)
             }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use access_rules::fixture::acl;
+use access_rules::grants::is_topic_pattern;
 use access_rules::mirrors::DestinationMirrors;
 use access_rules::record;
 use assessment::protection::Facts;
@@ -110,6 +111,8 @@ pub struct Judge {
     pub left_unsynced: BTreeSet<Group>,
     /// The groups whose commits on a mirror had yet to go back to its source at a hasty failover.
     pub left_uncarried: BTreeSet<Group>,
+    /// The groups that have ended with a lost cluster. Other clusters can still have their offsets.
+    pub ended: BTreeSet<Group>,
     read: BTreeSet<(Group, u32)>,
     /// The records that a group may read once more, because a failover has not waited for its offsets.
     repeatable: BTreeSet<(Group, u32)>,
@@ -184,7 +187,7 @@ impl Judge {
         };
         self.read.retain(|(group, _)| !is_lost(group));
         self.configured.retain(|group| !is_lost(group));
-        self.started.retain(|group| !is_lost(group));
+        self.ended.extend(self.started.extract_if(.., is_lost));
         self.anchored.retain(|group| !is_lost(group));
     }
 
@@ -193,10 +196,16 @@ impl Judge {
         self.warnings.iter().any(|(about, text)| *about == site && text.contains(&acl))
     }
 
-    /// Returns true if a plan has said that a way back leaves the ACL where it is.
-    pub fn was_told_to_stay(&self, acl: &Acl) -> bool {
+    /// Returns true if a plan has said that a way back leaves this pattern where it is. A topic that was born abroad looks
+    /// like one of its host's, to which the pattern means nothing.
+    pub fn leaves_behind(&self, stream: Stream, acl: &Acl) -> bool {
+        let is_older_pattern = stream.1 == Topic::New && is_topic_pattern(acl);
         let acl = acl.to_string();
-        self.warnings.iter().any(|(_, text)| text.starts_with("these ACLs stay on") && text.contains(&acl))
+        is_older_pattern
+            && self
+                .warnings
+                .iter()
+                .any(|(_, text)| text.starts_with("these ACLs stay on") && text.contains(&acl))
     }
 
     fn trusts(&self, from: Site, to: Site, hops_max: usize) -> bool {
@@ -436,6 +445,7 @@ impl World {
                 Rule::Join(_) => self[home.0].acls.contains(acl),
                 Rule::Hide(_) => true,
                 _ if self.is_hidden(stream, acl) || absent.contains(&stream) => true,
+                _ if home.0 != stream.0 && self.judge.leaves_behind(stream, acl) => true,
                 // A write pattern opens no topic that was created before it had arrived, and its link names it.
                 Rule::WriteFamily(_)
                     if stream.1 == Topic::New

@@ -205,3 +205,33 @@ fn a_former_host_brings_no_revoked_pattern_to_a_third_cluster() {
         &[trip, [Revoke(WriteFamily(West)), Settle]].concat(),
     );
 }
+
+#[test]
+fn a_revoked_write_grant_sends_no_topic_of_the_standby_home() {
+    let before = [Create(ORDERS), Create(Stream(West, A)), Grant(WriteFamily(West))];
+    assert_no_fault(
+        PAIR,
+        &before,
+        &[Recover(OUT), Create(Stream(West, New)), Resume, Revoke(WriteFamily(West)), Settle],
+    );
+}
+
+#[test]
+fn a_drill_in_a_chain_brings_no_revoked_pattern_to_a_second_standby() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(West, South, Plain),
+        Edge(North, East, Prefixed),
+        Edge(North, South, Prefixed),
+    ];
+    let events = [Drill(OUT, Group(West, Reader::Shared)), Revoke(WriteFamily(North)), Resume];
+    assert_no_fault(&edges, &[Create(Stream(North, A)), Grant(WriteFamily(North))], &events);
+}
+
+#[test]
+fn the_writers_of_a_new_topic_can_return_from_a_third_cluster() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(West, South, Plain)];
+    let left = [Switch(OUT, Unasked), Create(Stream(East, New)), Wave(HOME, ORDERS, Unasked)];
+    let events = [&left[..], &[Switch(Via(West, South, 0), Unasked), Settle]].concat();
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
+}
