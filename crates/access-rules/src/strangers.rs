@@ -34,7 +34,8 @@ pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: 
                 .feeders(&link.source_cluster_id, &copy.mirror.name)
                 .contains(&*hop.link.source_cluster_id)
     });
-    is_stale.then_some(hop.link)
+    // A former source keeps its grants for the clients' return, wherever they came from.
+    (is_stale && !routes.leads_home(hop.link, hop.mirror)).then_some(hop.link)
 }
 
 /// Returns true if the topic is a mirror in its own home, and another cluster had this DENY before the topic came there.

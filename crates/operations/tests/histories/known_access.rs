@@ -235,3 +235,11 @@ fn the_writers_of_a_new_topic_can_return_from_a_third_cluster() {
     let events = [&left[..], &[Switch(Via(West, South, 0), Unasked), Settle]].concat();
     assert_no_fault(&edges, &[Create(ORDERS), Grant(WriteFamily(East))], &events);
 }
+
+#[test]
+fn a_drill_at_home_takes_no_grant_from_a_former_host() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let away = [Switch(OUT, Unasked), Switch(Via(West, South, 0), Unasked)];
+    let events = [away, [Drill(HOME, Group(East, Reader::Job)), Settle]].concat();
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Read(ORDERS))], &events);
+}
