@@ -120,3 +120,16 @@ pub fn has_same_resource(one: &Acl, other: &Acl) -> bool {
     (one.resource_type, one.pattern_type, &one.resource_name)
         == (other.resource_type, other.pattern_type, &other.resource_name)
 }
+
+/// Returns true for a grant that the sync can derive from a withheld grant of ALL.
+pub fn may_be_part(acl: &Acl) -> bool {
+    [Operation::Read, Operation::DescribeConfigs].contains(&acl.operation)
+        && grants_write(&Acl { operation: Operation::All, ..acl.clone() })
+}
+
+/// Returns the source's own grants that could be taken for parts, because their users also have a grant of ALL.
+pub fn original_parts(at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+    let wholes = at_source.iter().filter(|acl| acl.operation == Operation::All && grants_write(acl));
+    let users = BTreeSet::from_iter(wholes.map(|acl| &acl.principal));
+    at_source.iter().filter(|acl| may_be_part(acl) && users.contains(&acl.principal)).cloned().collect()
+}

@@ -9,7 +9,7 @@ use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 
 use crate::findings::Holds;
-use crate::grants::{is_literal_for, is_topic_pattern};
+use crate::grants::{is_literal_for, is_topic_pattern, original_parts};
 use crate::homes::Homes;
 use crate::meaning::holds::overrides;
 use crate::meaning::{AccessFacts, AccessInput};
@@ -21,7 +21,7 @@ use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
 use crate::settings::AclSettings;
 use crate::upstream::{OriginAcls, origin_acls};
-use crate::{patterns, record, revocations};
+use crate::{record, revocations};
 
 /// The ACL lists of both clusters, and Lockstep's principals in them.
 pub struct AclLists {
@@ -86,7 +86,7 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
     if facts.has_all_acls {
         plan.revoked_twins = revocations::twins(catalog, link, renamed);
     }
-    plan.original_parts = patterns::original_parts(renamed);
+    plan.original_parts = original_parts(renamed);
     plan.has_own_grant = revocations::has_own_grant(&lists.source.acls, own_principals);
     plan.doubt = revocations::doubt(link, &lists.source.acls, own_principals).filter(|_| facts.has_all_acls);
     plan.findings.not_copied.extend(expanded.into_iter().take(EXAMPLES_MAX));

@@ -15,7 +15,8 @@ use settings::link_keys::ACL_SYNC_MODE;
 
 use crate::deny_overlap::{MissingDenies, blocked_remark};
 use crate::grants::{
-    Topics, applying_to, covers_any, grants_write, is_lockstep_topic, is_part_of, matching, narrowed,
+    Topics, applying_to, covers_any, grants_write, is_lockstep_topic, is_part_of, matching, may_be_part,
+    narrowed,
 };
 use crate::mirrors::DestinationMirrors;
 use crate::record;
@@ -211,20 +212,8 @@ pub fn is_blocked_for_good(
     })
 }
 
-fn may_be_part(acl: &Acl) -> bool {
-    [Operation::Read, Operation::DescribeConfigs].contains(&acl.operation)
-        && grants_write(&Acl { operation: Operation::All, ..acl.clone() })
-}
-
-/// Returns the source's own grants that could be taken for parts, because their users also have a grant of ALL.
-pub fn original_parts(at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-    let wholes = at_source.iter().filter(|acl| acl.operation == Operation::All && grants_write(acl));
-    let users = BTreeSet::from_iter(wholes.map(|acl| &acl.principal));
-    at_source.iter().filter(|acl| may_be_part(acl) && users.contains(&acl.principal)).cloned().collect()
-}
-
 /// Returns the parts of the grants of ALL that the link has created whole. They would outlast its revocation. `originals`
-/// are the last known [`original_parts`].
+/// are the last known [original parts](crate::grants::original_parts).
 pub fn needless_parts(catalog: &Catalog, link: &Link, originals: &BTreeSet<Acl>) -> Vec<Acl> {
     if !catalog.routes().has_stopped_mirror(link) {
         return Vec::new();

@@ -74,7 +74,7 @@ pub struct AclPlan {
     /// True if the source lists a grant on topics for Lockstep.
     pub has_own_grant: bool,
     pub readers: ReaderPlan,
-    /// See [`crate::patterns::original_parts`].
+    /// See [`crate::grants::original_parts`].
     pub original_parts: BTreeSet<Acl>,
     /// The written ACLs that are recorded as withheld, because the destination does not list them. If that list is stale,
     /// the ACL stays and no longer counts as Lockstep's.

@@ -20,7 +20,7 @@ pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &
     (!has_same_origin).then_some(hop.link)
 }
 
-/// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy from the same cluster. The
+/// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy of the same origin. The
 /// grants on that copy no longer follow the revocations which the other link follows.
 pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: &str) -> Option<&'a Link> {
     let routes = catalog.routes();
