@@ -70,7 +70,10 @@ impl Follower<'_> {
             carrying.is_some_and(|settings| settings.has_arrived(self.catalog, self.link, group));
         let mut taken_over = Vec::new();
         let mut plan = plan::plan(targets, current, rules, |at, found| {
-            let author = ledger.observe(group, at, found, self.record(group, at), self.now);
+            let record = self.record(group, at);
+            let predates_arrival = (awaits_wave || has_arrived)
+                && ledger.predates_arrival((group, has_arrived), at, found, record, self.now);
+            let author = ledger.observe(group, at, found, record, self.now);
             let may_be_left = !awaits_wave && self.may_predate_reversal(group, at, found);
             if author == Author::Other && (may_be_left || rules.policy == OffsetSyncPolicy::KeepDestination) {
                 ledger.set_foreign(group, at, self.now);
@@ -85,12 +88,12 @@ impl Follower<'_> {
                 ledger.adopt(group, at, found, self.now);
                 return author;
             }
-            let is_restored = ledger.is_restored(group, at, found, self.record(group, at));
+            let is_restored = ledger.is_restored(group, at, found, record);
             let may_rewind = (is_inherited && (is_restored || self.rewinds_inherited(at)))
                 || (has_arrived && author == Author::SyncedBack);
             // A failover has kept the group's last commit on the mirror from going back, and the group has read on since.
             let is_overtaken =
-                has_arrived && targets.get(at).is_some_and(|target| target.offset > found.offset);
+                predates_arrival && targets.get(at).is_some_and(|target| target.offset > found.offset);
             if may_rewind || is_overtaken { Author::Lockstep } else { author }
         });
         plan.kept.retain(|kept| {

@@ -80,6 +80,8 @@ struct Entry {
     foreign_offset: Option<i64>,
     /// The last position that was synced back, unless Lockstep has committed at the destination since.
     synced_back: Option<Fingerprint>,
+    /// The first position that was read after a carried group's last wave.
+    at_arrival: Option<Fingerprint>,
     used_at: Instant,
 }
 
@@ -272,6 +274,24 @@ impl Ledger {
             || self.known(group, at).is_some_and(|entry| entry.has_record(restored))
     }
 
+    /// Returns true if a carried group has arrived, and its position has not changed since. The call must precede
+    /// [`Ledger::observe`]. A position that an earlier owner has recorded as another client's may be younger.
+    pub fn predates_arrival(
+        &mut self,
+        (group, has_arrived): (&str, bool),
+        at: &TopicPartition,
+        found: &GroupOffset,
+        record: Option<SavedPosition>,
+        now: Instant,
+    ) -> bool {
+        let may_be_younger = self.known(group, at).is_none()
+            && record.is_some_and(|record| record.fingerprint == Fingerprint::FOREIGN);
+        let Some(entry) = self.entry(group, at, now) else { return false };
+        let first = if may_be_younger { Fingerprint::FOREIGN } else { fingerprint(found) };
+        entry.at_arrival = has_arrived.then(|| entry.at_arrival.unwrap_or(first));
+        entry.at_arrival == Some(fingerprint(found))
+    }
+
     /// Records that a position of unknown author is a copy of the source's.
     pub fn adopt(&mut self, group: &str, at: &TopicPartition, found: &GroupOffset, now: Instant) {
         if let Some(entry) = self.entry(group, at, now) {
@@ -361,6 +381,7 @@ impl Ledger {
             inherited: if mirror.is_watched { Inherited::None } else { Inherited::NotRead },
             foreign_offset: None,
             synced_back: None,
+            at_arrival: None,
             used_at: now,
         };
         let entry = mirror

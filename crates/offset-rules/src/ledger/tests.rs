@@ -207,3 +207,18 @@ fn the_note_of_another_clients_commit_does_not_undo_its_reset() {
     world.save();
     assert_eq!(world.author(50), Lockstep);
 }
+
+#[test]
+fn a_commit_after_a_carried_groups_arrival_is_not_taken_for_one_that_a_failover_has_missed() {
+    let predates = |world: &mut World, has_arrived, offset| {
+        world.ledger.predates_arrival((GROUP, has_arrived), &at(), &position(offset), world.record, world.now)
+    };
+    let world = &mut World::new();
+    assert!(!predates(world, false, 10));
+    assert!(predates(world, true, 20));
+    assert!(predates(world, true, 20));
+    assert!(!predates(world, true, 30));
+    world.assign(2);
+    world.record = Some(SavedPosition { fingerprint: Fingerprint::FOREIGN, saved_at_ms: 0 });
+    assert!(!predates(world, true, 30));
+}
