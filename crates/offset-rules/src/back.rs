@@ -1,6 +1,7 @@
 //! Decides which commits on a mirror go back to its source topic.
 
 use catalog::positions::Fingerprint;
+use catalog::routes::Hop;
 use catalog::{Catalog, Link, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
@@ -10,12 +11,14 @@ use crate::plan::Author;
 use crate::settings::OffsetSettings;
 
 /// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
-/// mirror that has stopped, or one whose link would overwrite the commit instead of passing it on.
+/// mirror that has stopped, or a former source whose link would overwrite the commit instead of passing it on.
 pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
     let mut upstream = catalog.routes().mirrors_at(&link.source_cluster_id, &mirror.source_topic);
-    let overwrites =
-        |other: &Link| OffsetSettings::of(&other.configs).is_some_and(|settings| !settings.syncs_back);
-    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy() || overwrites(hop.link))
+    let overwrites = |hop: Hop<'_>| {
+        catalog.routes().leads_home(hop.link, hop.mirror)
+            && OffsetSettings::of(&hop.link.configs).is_some_and(|settings| !settings.syncs_back)
+    };
+    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy() || overwrites(hop))
 }
 
 /// A position on a mirror that is not known to be Lockstep's.
