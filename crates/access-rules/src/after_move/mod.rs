@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use catalog::acls::AclState;
 use catalog::{Catalog, Link, MirrorTopic};
-use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Rules, overlap};
 
 pub use self::compare::{AccessChange, CHANGES_MAX};
@@ -128,12 +128,16 @@ impl Comparison {
         }
         let mirrors = Vec::from_iter(mirrors);
         let mut source = upstream::origin_acls(catalog, link, &lists.source.acls).acls.into_owned();
-        for block in own_denies(catalog, &link.source_cluster_id) {
-            source.remove(&block);
-        }
         let read_only_denies =
             &read_only_denies(catalog, &link.destination_cluster_id, None) & &lists.destination.acls;
         let mut destination = &lists.destination.acls - &read_only_denies;
+        for block in own_denies(catalog, &link.source_cluster_id) {
+            // A source that is a mirror denies the readers whom its own source refuses, so these lose nothing by a copy.
+            let copy = settings.prefix.one_at_destination(&block);
+            if block.operation != Operation::Read || !destination.contains(&copy) {
+                source.remove(&block);
+            }
+        }
         let is_return = mirrors.iter().any(|mirror| catalog.routes().leads_home(link, mirror));
         let exported = if is_return { exported(catalog, link, &destination) } else { BTreeSet::new() };
         let is_guarded = plan.is_guarded(settings);

@@ -134,9 +134,13 @@ impl<'a> Routes<'a> {
     /// Returns the lists of the clusters that have or had a copy of a topic, if the topic is a mirror in its own home at
     /// the link's destination. Such a list has what its cluster had before the topic's clients came.
     pub fn lists_of_hosts(self, link: &Link, topic: &str) -> Vec<&'a OwnResources> {
+        // A link can take its source's topics out, and those of an opposite link home.
         let is_way_out = |out: &Link| {
             self.opposite(out)
                 .any(|back| matches!(&back.homes.way_back, Some(WayBack::Of(id)) if *id == out.id))
+                && !self
+                    .opposite(out)
+                    .any(|other| other.homes.way_back.is_none() && self.has_left(other, topic))
         };
         let mut hops = self.mirrors_at(&link.destination_cluster_id, topic);
         if !hops.any(|hop| self.leads_home(hop.link, hop.mirror) && !is_way_out(hop.link)) {

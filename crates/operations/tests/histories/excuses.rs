@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access_rules::record;
 use api_model::ProblemKind::{
     AccessLost, GroupOffsetObsolete, GroupWithoutOffset, LossNotChecked, MirrorReturns, MirrorWritable,
     ShareGroupsNotSynced, UpstreamRisk,
@@ -10,12 +11,13 @@ use api_model::ProblemKind::{
 use assessment::protection::{Assessment, Finding};
 use catalog::Link;
 use catalog::access::DifferenceList;
+use catalog::acls::AclState;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use offset_rules::plan::original;
 
 use crate::claim::alarms;
 use crate::cluster::partition;
-use crate::events::{Group, Reader, Rule, Site};
+use crate::events::{Group, Reader, Rule, Site, Stream, Topic};
 use crate::fleet::{destination, running, source};
 use crate::world::{Place, World};
 
@@ -112,7 +114,24 @@ impl World {
         acls.extend(
             left.cloned().chain(self.groups_of_emigrants(link)).chain(self.acls_of_one_namesake(link)),
         );
+        acls.extend(self.withdrawn_write_patterns(link));
         acls.into_iter().map(|acl| acl.principal).collect()
+    }
+
+    /// Returns the write patterns that a third cluster's link has withdrawn at the destination, if a topic was born after that.
+    /// The stop grants nothing on that topic, and the link says so. The other link's next round brings the pattern back.
+    pub fn withdrawn_write_patterns(&self, link: &Link) -> impl Iterator<Item = Acl> {
+        let catalog = &self.fleet.catalog;
+        let patterns = self.sites.iter().filter_map(|site| {
+            let has_new_topic = link.mirrors.contains_key(&*Stream(*site, Topic::New).name());
+            (has_new_topic && link.homes.way_back.is_some()).then(|| Rule::WriteFamily(*site).acl())
+        });
+        patterns.filter(move |acl| {
+            let mut others = catalog.routes().neighbours(link).filter(|other| source(other) != source(link));
+            others.any(|other| {
+                record::state(catalog, &other.id, &record::binding(acl)) == Some(AclState::Withheld)
+            })
+        })
     }
 
     /// Returns the users whom the destination lets write to a mirror that never was a source.

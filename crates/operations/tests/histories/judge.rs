@@ -197,9 +197,11 @@ impl Judge {
     }
 
     /// Returns true if a plan has said that a way back leaves this pattern where it is. A topic that was born abroad looks
-    /// like one of its host's, to which the pattern means nothing.
+    /// like one of its host's, to which the pattern means nothing. The same holds for a pattern that was made after the
+    /// topic had left its cluster.
     pub fn leaves_behind(&self, stream: Stream, acl: &Acl) -> bool {
-        let is_older_pattern = stream.1 == Topic::New && is_topic_pattern(acl);
+        let is_absent = self.rules.values().any(|made| made.acl == *acl && made.absent.contains(&stream));
+        let is_older_pattern = (stream.1 == Topic::New || is_absent) && is_topic_pattern(acl);
         let acl = acl.to_string();
         is_older_pattern
             && self

@@ -243,3 +243,29 @@ fn a_drill_at_home_takes_no_grant_from_a_former_host() {
     let events = [away, [Drill(HOME, Group(East, Reader::Job)), Settle]].concat();
     assert_no_fault(&edges, &[Create(ORDERS), Grant(Read(ORDERS))], &events);
 }
+
+#[test]
+fn a_hosts_deny_stays_when_a_link_takes_one_topic_home_and_another_out() {
+    let (edges, out) = ([Edge(East, West, Plain), Edge(West, East, Plain)], Wave(OUT, ORDERS, Unasked));
+    let before =
+        [Create(ORDERS), Create(Stream(East, B)), Create(Stream(West, A)), Grant(Distrust(West, ORDERS))];
+    let events =
+        [out, Drill(OUT, Group(East, Reader::Job)), Grant(Read(ORDERS)), Resume, Switch(HOME, Unasked)];
+    assert_no_fault(&edges, &before, &events);
+}
+
+#[test]
+fn a_reader_whom_the_origin_refuses_loses_nothing_in_a_copy_of_a_copy() {
+    let left = [Grant(Hide(ORDERS)), Wave(Via(East, South, 0), ORDERS, Unasked)];
+    let events = [&left[..], &[Grant(ReadFamily(East)), Revoke(Hide(ORDERS)), Settle]].concat();
+    assert_no_fault(&[Edge(East, West, Plain), Edge(East, South, Plain)], &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn a_write_pattern_returns_with_a_topic_that_was_born_in_a_third_cluster() {
+    let (on, back) = (Via(West, South, 0), Via(South, West, 0));
+    let away = [Switch(OUT, Unasked), Wave(on, ORDERS, Unasked), Create(Stream(East, New))];
+    let events = [&away[..], &[Switch(on, Unasked), Switch(back, Unasked), Settle]].concat();
+    let before = [Create(ORDERS), Grant(WriteFamily(East)), Create(Stream(West, A))];
+    assert_no_fault(&[Edge(East, West, Plain), Edge(West, South, Plain)], &before, &events);
+}

@@ -46,9 +46,13 @@ impl World {
         // A link that was promoted for good goes on syncing ACLs.
         let has_migrated =
             |other: &Link| other.operations.latest.as_ref().is_some_and(|latest| latest.back.is_none());
+        // A link that selects a topic again during the drill has work, and copies its source's grants.
+        let has_unselected = self.excludes_new
+            && self.homes.iter().any(|(stream, home)| stream.1 == Topic::New && home.0 == site);
         let leaves = |other: &Link| {
             source(other) == site
                 && (!other.mirrors.is_empty()
+                    || has_unselected
                     || has_migrated(other)
                     || self.is_operators(other)
                         && (other.operations.number == 0 || destination(other) != source(&link)))
@@ -166,6 +170,11 @@ impl World {
         for (stream, place) in moved {
             self.judge.arrivals.insert((stream, to, from));
             self.move_home(stream, place);
+        }
+        if self.withdrawn_write_patterns(link).next().is_some() {
+            for other in Vec::from_iter(self.fleet.catalog.routes().neighbours(link).cloned()) {
+                self.create_patterns(&other)?;
+            }
         }
         self.judge_homes()
     }
@@ -349,6 +358,7 @@ impl World {
     /// A real failover shows what the history has left at a destination.
     pub fn leave(&mut self, id: &LinkId) -> Played {
         self.before_failover(id)?;
+        self.compare_access(&self.link(id))?;
         let link = self.link(id);
         // A link shows the risks of its upstream links too.
         let routes = self.fleet.catalog.routes();
