@@ -6,6 +6,7 @@ use std::fmt;
 
 use catalog::failback::FailbackMode;
 use catalog::{Link, NodeId};
+use offset_rules::late_start::may_start_late;
 use serde_json::{Value, json};
 
 use crate::env::clusters::{BROKER_PORT, ClusterSpec};
@@ -179,8 +180,33 @@ impl ApiRequest {
         Self::mirror_action(link, &[mirror], "resume", Intent::ResumeMirror)
     }
 
+    /// The promotion of a mirror that begins after its source is refused while a group needs the earlier records.
     pub fn promote(link: &Link, mirrors: &[&str]) -> Self {
-        Self::mirror_action(link, mirrors, "promote", Intent::PromoteMirror)
+        let mut selected = mirrors.iter().filter_map(|name| link.mirrors.get(*name));
+        Self {
+            may_fail_for_other_reasons: selected
+                .any(|mirror| may_start_late(mirror) || mirror.emptied_partitions().next().is_some()),
+            ..Self::mirror_action(link, mirrors, "promote", Intent::PromoteMirror)
+        }
+    }
+
+    /// Returns the request with the option that its refusal names: a promotion without a block, or a restore that gives
+    /// records up.
+    pub fn as_advised(&self, refusal: &str) -> Option<Self> {
+        let mut advised = self.clone();
+        if refusal.contains("--block-writes=false") && !self.target.contains('?') {
+            match self.target.contains("/mirrors:") {
+                true => advised.target.push_str("?block_writes=false"),
+                false => advised.body.get_or_insert_default()["block_writes"] = false.into(),
+            }
+        } else if refusal.contains("--discard") && self.target.ends_with(":truncate-and-restore") {
+            advised.body.get_or_insert_default()["discard"] = true.into();
+        }
+        (advised != *self).then_some(advised)
+    }
+
+    pub fn deletes_source(&self) -> bool {
+        [":truncate-and-restore", ":failback", ":revert"].iter().any(|verb| self.target.ends_with(verb))
     }
 
     pub fn cancel_promotion(link: &Link, mirrors: &[&str]) -> Self {

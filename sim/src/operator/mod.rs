@@ -39,6 +39,8 @@ const READS_MAX: usize = 2;
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 /// The operator's request timeout. It is longer than consensus waits, and shorter than the API may wait for brokers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// A request that deletes a topic first blocks it, or waits until it has been quiet.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait before the operator tries another node, whatever `Retry-After` says.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
 
@@ -209,7 +211,22 @@ impl ApiSession<'_> {
         self.node_host.last_process() != Some(self.view.process)
     }
 
+    /// Sends the request. If its refusal asks for a decision, the operator makes it and repeats the request.
     async fn send(&self, request: &ApiRequest) -> turmoil::Result<NextNode> {
+        let (mut next, mut response) = self.exchange(request).await?;
+        if next == NextNode::Here
+            && let Some(advised) = response.as_ref().and_then(|response| advised_request(request, response))
+        {
+            (next, response) = self.exchange(&advised).await?;
+        }
+        if let Some(response) = &response {
+            self.share_response(request, response)?;
+        }
+        Ok(next)
+    }
+
+    /// Sends the request once, and reports its outcome to the checker.
+    async fn exchange(&self, request: &ApiRequest) -> turmoil::Result<(NextNode, Option<HttpResponse>)> {
         let name = self.node_host.name;
         tracing::info!("operator: sends to {name}: {request}");
         if !request.intents.is_empty() {
@@ -219,8 +236,8 @@ impl ApiSession<'_> {
             self.checker.observe(Observation::Submitting(intent));
         }
         let late = |_| Err(HttpError::NoResponse(std::io::ErrorKind::TimedOut.into()));
-        let response =
-            tokio::time::timeout(REQUEST_TIMEOUT, http::send(name, request)).await.unwrap_or_else(late);
+        let limit = if request.deletes_source() { DELETION_TIMEOUT } else { REQUEST_TIMEOUT };
+        let response = tokio::time::timeout(limit, http::send(name, request)).await.unwrap_or_else(late);
         match &response {
             Ok(response) => trace_response(request, response),
             Err(HttpError::NoConnection(error)) => {
@@ -236,9 +253,6 @@ impl ApiSession<'_> {
         if outcome == RequestOutcome::InvalidResponse {
             return Err(format!("the API of {name} returned {response:?} for {request}").into());
         }
-        if let Ok(response) = &response {
-            self.share_response(request, response)?;
-        }
         if request.intents.len() > 1 {
             self.report_each_outcome(request, &response, &outcome);
         } else if !request.intents.is_empty() {
@@ -246,18 +260,20 @@ impl ApiSession<'_> {
         } else if let Some(response) = response.as_ref().ok().filter(|response| response.status == 200) {
             self.report_list(request, response);
         }
-        Ok(match outcome {
+        let response = response.ok();
+        let next = match outcome {
             RequestOutcome::Done | RequestOutcome::Rejected(..) if self.has_process_ended() => {
                 NextNode::HereAfterRead
             }
             RequestOutcome::Done | RequestOutcome::Rejected(..) => NextNode::Here,
             RequestOutcome::NotDone | RequestOutcome::Unknown | RequestOutcome::InvalidResponse => {
                 let seconds =
-                    response.ok().and_then(|response| response.retry_after_seconds).unwrap_or_default();
+                    response.as_ref().and_then(|response| response.retry_after_seconds).unwrap_or_default();
                 tokio::time::sleep(Duration::from_secs(seconds).min(RETRY_AFTER_MAX)).await;
                 NextNode::Elsewhere
             }
-        })
+        };
+        Ok((next, response))
     }
 
     /// Passes a response to the script, and a new token to the relay processes.
@@ -286,6 +302,7 @@ impl ApiSession<'_> {
             // A process that started meanwhile may not have the current catalog yet.
             RequestOutcome::Rejected(code, why)
                 if !self.has_process_ended()
+                    && request.as_advised(why).is_none()
                     && (!request.may_fail_for_other_reasons || [NO_LINK, NOT_FOUND].contains(code)) =>
             {
                 self.checker.observe(Observation::Rejected(*code, why));
@@ -350,6 +367,11 @@ fn rows(response: &HttpResponse) -> BTreeMap<&str, Option<(u64, String)>> {
         row["error_code"].as_u64().map(|code| (code, why()))
     };
     rows.filter_map(|row| Some((row["mirror_topic_name"].as_str()?, refused(row)))).collect()
+}
+
+fn advised_request(request: &ApiRequest, response: &HttpResponse) -> Option<ApiRequest> {
+    let mut of_rows = rows(response).into_values().flatten();
+    request.as_advised(response.error().1).or_else(|| of_rows.find_map(|(_, why)| request.as_advised(&why)))
 }
 
 /// Writes the response to the trace.

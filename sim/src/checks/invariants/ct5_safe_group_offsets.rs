@@ -190,7 +190,8 @@ pub fn check_converged(
         };
         let is_right = there.is_some_and(|at| match is_synced(at) && is_known(at) {
             true => at.offset == wanted && *at.metadata == *metadata,
-            false => at.offset >= wanted,
+            // The default policy keeps a consumer's commit, also behind the source.
+            false => at.offset >= wanted || !is_synced(at),
         });
         if !is_right {
             let (topic, partition) = mirror;
