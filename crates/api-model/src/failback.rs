@@ -149,6 +149,7 @@ pub struct RecordRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordHeader {
     pub key: String,
+    #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required = true)]
     pub value: Option<String>,
 }

@@ -31,6 +31,7 @@ mod problem;
 mod protection;
 mod recovery;
 mod relays;
+mod replay;
 mod schemas;
 mod secret_keys;
 mod selection;
@@ -90,6 +91,10 @@ pub use problem::{Problem, ProblemKind, Subject};
 pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use recovery::{RecoverLink, RecoveryPlan, RecoveryRecordRow, RecoveryRecords};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
+pub use replay::{
+    DigestRecords, ExportedRecord, RecordDigest, RecordDigests, ReplayCounts, ReplayLimits, ReplayRecords,
+    ReplayedRecords,
+};
 pub use schemas::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSyncState};
 pub use secret_keys::SecretKeyRow;
 pub use selection::Selection;

@@ -2,7 +2,7 @@
 //! server.
 //!
 //! Each top-level command has its own module. A subcommand makes one or two API calls and prints the result. The API
-//! makes all decisions.
+//! makes all decisions, except that `replay` compares its local files by the node's rules.
 //!
 //! Data goes to stdout, and messages go to stderr. The exit code is 0 on success, 1 on failure and 2 if the
 //! command line is invalid.
@@ -30,6 +30,7 @@ mod poll;
 mod protection;
 mod record_export;
 pub mod relay;
+pub mod replay;
 pub mod secret_key;
 pub mod status;
 pub mod terminal;

@@ -85,6 +85,8 @@ enum Command {
     Verify(verify::VerifyCommand),
     /// Print the clusters, links and mirrors as a file for 'lockstep apply'
     Export(cli::declarative::ExportCommand),
+    /// Append the records that a failback or 'mirror export' has saved to their topics, once
+    Replay(cli::replay::ReplayCommand),
     /// Convert the configuration of another tool into a file for 'lockstep apply'
     Import(cli::import::ImportCommand),
     /// Manage and run relays, which reach a source behind a firewall
@@ -120,6 +122,7 @@ pub fn run() -> ExitCode {
         Command::Mirror(command) => command.run(),
         Command::Apply(command) => command.run(),
         Command::Export(command) => command.run(),
+        Command::Replay(command) => command.run(),
         Command::Import(command) => command.run(),
         Command::Node(command) => command.run(recover::RecoverArgs::run),
         Command::Relay(command) => command.run(run_relay::Run::run),

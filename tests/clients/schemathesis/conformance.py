@@ -151,6 +151,10 @@ def call_every_operation():
     call("failOverMirrors", payments)
     wait_for_status("STOPPED", topic="payments")
     call("listDivergentRecords", query={"partition": 0, "offset": 0}, topic="payments")
+    at = {"topic": "payments", "partition": 0}
+    call("digestRecords", at | {"timestamp_min_ms": 0, "timestamp_max_ms": 2**62})
+    record = at | {"offset": 0, "timestamp_ms": 1, "key": "aw==", "value": None, "headers": [], "transactional": False}
+    call("replayRecords", {"records": [record]}, {"validate_only": "true"})
     for action in ["reverseAndStartMirrors", "reverseAndPauseMirrors"]:
         call(action, payments, {"validate_only": "true"})
     preview = {"validate_only": "true", "include_partition_level_truncation_data": "true"}

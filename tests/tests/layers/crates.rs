@@ -82,8 +82,8 @@ fn the_assessment_compiles_beside_the_actors() {
 }
 
 #[test]
-fn the_rules_for_access_and_offsets_do_no_io() {
-    for folder in ["crates/access-rules", "crates/offset-rules"] {
+fn the_rules_do_no_io() {
+    for folder in ["crates/access-rules", "crates/offset-rules", "crates/replay-rules"] {
         let found = reachable(folder, manifests::dependencies);
         for forbidden in LAYERS {
             assert!(!found.contains(forbidden), "{folder} depends on {forbidden}");

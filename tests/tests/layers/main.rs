@@ -86,8 +86,8 @@ fn imports_point_down_in_the_server_the_operations_and_the_assessment() {
 }
 
 #[test]
-fn imports_point_down_in_the_rules_for_access_and_offsets() {
-    for src in ["crates/access-rules/src", "crates/offset-rules/src"] {
+fn imports_point_down_in_the_rules() {
+    for src in ["crates/access-rules/src", "crates/offset-rules/src", "crates/replay-rules/src"] {
         assert_imports_point_down(src, "lib.rs", Tests::Exempt);
     }
     for parent in ["meaning", "stop"] {

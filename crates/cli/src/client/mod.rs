@@ -10,6 +10,7 @@ mod mirrors;
 mod paths;
 mod received;
 mod recovery;
+mod replay;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -147,7 +147,7 @@ pub async fn fetch_committed_once(
 /// The time that a single fetch waits for records in remote storage (KIP-405). Kafka 3.6 and 3.7 wait for
 /// remote records only as long as the fetch's max wait (`DelayedRemoteFetch`). The broker still returns local
 /// records at once, because `min_bytes` is 0.
-const REMOTE_WAIT_MS: i32 = 5_000;
+pub const REMOTE_WAIT_MS: i32 = 5_000;
 
 async fn fetch_sessionless(
     connection: &Connection,

@@ -157,6 +157,12 @@ pub static RULES: &[Rule] = &[
         &[Describe],
         "find the groups that would receive fillers, or that have not read a purged record",
     ),
+    grant(
+        Destination,
+        Described("The topics of an export, in the cluster that `--cluster` names"),
+        &[Read, Write, Describe, DescribeConfigs],
+        "replay the export",
+    ),
     capabilities(Source, &Capability::REQUIRED_OF_SOURCE, MIRROR).required(MIRRORS),
     capabilities(Source, &[Capability::GroupOffsets], SYNC_OFFSETS)
         .with_key(&OFFSET_SYNC_ENABLE)

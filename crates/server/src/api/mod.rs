@@ -145,6 +145,8 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::kept_copies::replace))
         .routes(routes!(routes::recovery::list))
         .routes(routes!(routes::recovery::recover))
+        .routes(routes!(routes::replay::replay))
+        .routes(routes!(routes::replay::digest))
         .routes(routes!(routes::preparation::show, routes::preparation::advance))
         .routes(routes!(routes::activity::lags))
         .routes(routes!(routes::activity::show_history))

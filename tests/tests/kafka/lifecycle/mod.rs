@@ -15,6 +15,7 @@ pub(crate) mod operations;
 pub(crate) mod partitions_added;
 pub(crate) mod protection;
 mod recovery;
+mod replay;
 mod stop_results;
 pub(crate) mod stops;
 mod tool_topics;

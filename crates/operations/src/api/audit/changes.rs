@@ -4,6 +4,7 @@ use catalog::audit::Change;
 use catalog::events::EventKind;
 use catalog::{Action, Outcome};
 use consensus::SubmitError;
+use kafka::api::fetch::TopicPartition;
 use peers::pki::authority::fingerprint;
 
 use super::LOG_TARGET;
@@ -49,6 +50,21 @@ impl Api {
         let request = self.catalog().catalog.audited_request(self.consensus.node_id(), key, None, action);
         self.consensus.submit(request).await?;
         Ok(())
+    }
+
+    /// Logs the writes of one request of a replay. A large replay has too many requests for an event each.
+    pub(crate) fn log_replay(&self, cluster: &str, at: &TopicPartition, records: usize, restored: usize) {
+        tracing::info!(
+            target: LOG_TARGET,
+            key = self.caller.name.as_deref(),
+            sub = self.caller.subject.as_deref(),
+            cluster,
+            topic = &*at.topic,
+            partition = at.partition,
+            records,
+            restored,
+            "a caller replayed records"
+        );
     }
 }
 

@@ -72,6 +72,8 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     // A record can name any source, and a recovery registers it.
     ("GET", "/lockstep/v1/clusters/{cluster}/recovery-records", Key(Viewer, Fleet)),
     ("POST", "/lockstep/v1/clusters/{cluster}/recovery-records:recover", Key(Admin, Fleet)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/records:replay", Key(Operator, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/records:digest", Key(Operator, Cluster)),
 
     ("GET", "/lockstep/v1/clusters/{cluster}/doctor", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/doctor:trial", Key(Operator, Cluster)),

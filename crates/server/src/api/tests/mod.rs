@@ -39,6 +39,7 @@ mod preparation;
 mod recovery;
 mod refused_deletions;
 mod relays;
+mod replay;
 mod resources;
 mod schemas;
 mod secrets;

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 73] = [
+const ROUTES: [&str; 75] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -70,6 +70,8 @@ const ROUTES: [&str; 73] = [
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/copies:replace",
     "GET /lockstep/v1/clusters/{cluster}/recovery-records",
     "POST /lockstep/v1/clusters/{cluster}/recovery-records:recover",
+    "POST /lockstep/v1/clusters/{cluster}/records:replay",
+    "POST /lockstep/v1/clusters/{cluster}/records:digest",
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/preparation",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/preparation",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/mirrors:create",
