@@ -91,7 +91,9 @@ impl Place {
         let partition =
             i32::try_from(partition).map_err(|_| ApiError::invalid("partition", "is too large"))?;
         let at = TopicPartition { topic: topic.into(), partition };
-        Ok(Self { cluster: find_cluster(catalog, cluster)?.clone(), at })
+        let cluster = find_cluster(catalog, cluster)?.clone();
+        admission::require_role(&api.caller, catalog, &cluster, topic)?;
+        Ok(Self { cluster, at })
     }
 
     pub fn refusal(&self, why: impl std::fmt::Display) -> ApiError {

@@ -80,6 +80,23 @@ async fn unknown_paths_and_methods_need_a_key_too() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_operator_replays_only_into_the_topics_of_links() {
+    let node = KeyedNode::new(TestNode::with_mirror().await);
+    node.node.east().add_empty_topic("payroll");
+    let route = "POST /lockstep/v1/clusters/east/records:replay";
+    for (key, topic, status) in
+        [("operator", "payroll", 403), ("admin", "payroll", 200), ("operator", "orders", 200)]
+    {
+        let record = json!({
+            "topic": topic, "partition": 0, "offset": 0, "timestamp_ms": 1, "key": null, "value": "", "headers": [],
+            "transactional": false,
+        });
+        let reply = node.call(key, route, json!({"records": [record]})).await;
+        assert_eq!(reply.status, status, "{key} {topic}: {reply:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_operator_changes_link_settings_but_no_address_or_credential() {
     let node = KeyedNode::new(TestNode::with_mirror().await);
     let create = |name: &str| format!("POST {LINKS}?link_name={name}");
