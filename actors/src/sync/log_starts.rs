@@ -11,7 +11,9 @@
 //! - a former source that has kept its log start at a reversal;
 //! - a partition whose offsets could not be read.
 //!
-//! The link's manager runs the task, as it runs the topic config sync.
+//! The link's manager runs the task, as it runs the topic config sync. `size_limits` shares its requests.
+
+pub(crate) mod size_limits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -170,7 +172,7 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
     problems::add_first_remarks(&mut found, remarks);
     for (leader, trims) in &by_leader {
         for trims in trims.chunks(TRIMS_PER_REQUEST) {
-            found.extend(trim(context, *leader, trims).await);
+            found.extend(trim(context, *leader, trims, follows).await);
         }
     }
     found
@@ -255,8 +257,13 @@ struct Trim<'a> {
     to: i64,
 }
 
-/// Trims logs of one partition leader with one request.
-async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Vec<Problem> {
+/// Trims logs of one partition leader with one request, if all their mirrors still satisfy `follows`.
+async fn trim(
+    context: &LinkContext,
+    leader: i32,
+    trims: &[Trim<'_>],
+    follows: fn(&Link, &MirrorTopic) -> bool,
+) -> Vec<Problem> {
     let writer = SyncWriter::Sync(context.clone());
     let _write_guard = writer.write_guard(&context.locks).await;
     let log_starts: Vec<_> = trims.iter().map(|trim| (trim.log.mirror.clone(), trim.to)).collect();
@@ -281,6 +288,9 @@ async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Vec<Pro
             // Kafka Streams purges every partition twice a minute.
             Ok(()) if log.topic.is_repartition_topic() => {
                 tracing::debug!(%topic, partition, from = log.start, to, "{TASK}: followed a purge");
+            }
+            Ok(()) if log.topic.replaced_configs.contains_key(topic::size_limit::KEY) => {
+                tracing::debug!(%topic, partition, from = log.start, to, "trimmed a log that has a size limit");
             }
             Ok(()) => {
                 tracing::info!(%topic, partition, from = log.start, to, "{TASK}: trimmed the log to follow the source's log start");

@@ -39,6 +39,8 @@ pub struct Clusters {
     pub east: Cluster,
     pub west: Cluster,
     pub partitions: u32,
+    /// The configs that the catalog has for the mirror.
+    pub mirror_configs: BTreeMap<String, String>,
     /// The one-way network delay to the clusters.
     delay: Duration,
     began: Instant,
@@ -112,7 +114,8 @@ impl Clusters {
         let began = Instant::now();
         let east = cluster("east", brokers, began);
         let west = cluster("west", brokers, began);
-        Self { east, west, partitions: 0, delay: Duration::ZERO, began }
+        let mirror_configs = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
+        Self { east, west, mirror_configs, partitions: 0, delay: Duration::ZERO, began }
     }
 
     pub fn new(partitions: u32, delay: Duration) -> Self {
@@ -168,7 +171,7 @@ impl Clusters {
             source_topic_id: TopicId(id),
             partitions: self.partitions,
             replication_factor: Some(1),
-            configs: BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]),
+            configs: self.mirror_configs.clone(),
         };
         vec![cluster("east"), cluster("west"), Action::CreateLink(link), Action::CreateMirror(new)]
     }

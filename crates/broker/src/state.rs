@@ -54,6 +54,8 @@ pub struct Settings {
     /// `log.cleaner.backoff.ms`.
     pub compaction_check_ms: i64,
     pub log_start_save_ms: i64,
+    /// True if `ApiVersions` lists `DescribeLogDirs`.
+    pub offers_log_sizes: bool,
     pub groups: GroupSettings,
 }
 
@@ -77,6 +79,7 @@ impl Settings {
             retention_check_ms: 300_000,
             compaction_check_ms: 15_000,
             log_start_save_ms: 60_000,
+            offers_log_sizes: false,
             groups: GroupSettings::default(),
         }
     }

@@ -19,7 +19,7 @@ use super::report::{PartitionReport, TopicReport};
 
 /// An upper bound on a record's size beyond its key, value and headers. A record in its own batch has a
 /// 61-byte batch header. Counting this overhead keeps many tiny records within the rate limit.
-pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 70;
+const RECORD_OVERHEAD_BYTES: u64 = 70;
 /// The number of records between two progress reports.
 const PROGRESS_RECORDS: u64 = 256;
 
@@ -51,14 +51,16 @@ pub struct Progress<'a> {
     pub to: i64,
 }
 
+/// Returns the retention of a mirror's partition, or the reason why it is unknown.
+pub type ReadRetention<'a> = dyn FnMut(&MirrorTopic, i32) -> Result<Retention, String> + 'a;
+
 /// The readers of both clusters and the limits on reading.
 pub struct Audit<'a> {
     pub source: &'a Reader,
     pub mirror: &'a Reader,
     pub limit: Limit,
     pub rate_limiter: ReadRateLimiter,
-    /// Returns the retention of a mirror topic, or the reason why it is unknown.
-    pub read_retention: &'a mut dyn FnMut(&str) -> Result<Retention, String>,
+    pub read_retention: &'a mut ReadRetention<'a>,
     pub on_progress: &'a mut dyn FnMut(&Progress<'_>),
 }
 

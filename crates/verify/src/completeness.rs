@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
-use super::audit::{Audit, MirrorTopic, RECORD_OVERHEAD_BYTES};
+use super::audit::{Audit, MirrorTopic};
 use super::extent::LogRange;
 use super::missing::{self, Cause, Missing};
 use super::reader::{VerifyReadError, record};
@@ -75,17 +75,21 @@ impl Audit<'_> {
         mirror: LogRange,
         row: &mut PartitionReport,
     ) -> Result<bool, VerifyReadError> {
-        let retention = match (self.read_retention)(&topic.mirror_name) {
+        let retention = match (self.read_retention)(topic, row.partition) {
             Ok(retention) => retention,
             Err(why) => {
                 row.notes.push(format!("the mirror's retention could not be read: {why}"));
                 return Ok(false);
             }
         };
-        let compared = row.to_offset.zip(row.from_offset).map_or(0, |(to, from)| to.abs_diff(from));
-        let bytes = row.bytes + compared * RECORD_OVERHEAD_BYTES;
-        if retention.may_be_full(mirror.end_offset.abs_diff(mirror.start_offset), compared, bytes) {
-            return Ok(true);
+        match retention.is_full() {
+            Some(true) => return Ok(true),
+            Some(false) => {}
+            None => row.notes.push(
+                "retention.bytes was not checked, because the size of a log is unknown: that needs DESCRIBE on both \
+                 clusters, and a topic without tiered storage"
+                    .to_owned(),
+            ),
         }
         let Some(retention_ms) = retention.ms else { return Ok(false) };
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64);

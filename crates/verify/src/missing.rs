@@ -94,6 +94,8 @@ pub fn outside(
 pub struct Retention {
     pub ms: Option<i64>,
     pub bytes: Option<u64>,
+    /// The sizes of one partition at the source and in the mirror, where the brokers report them.
+    pub log_bytes: [Option<u64>; 2],
 }
 
 impl Retention {
@@ -102,16 +104,20 @@ impl Retention {
             return Self::default();
         }
         let limit = |key: &str| configs.get(key)?.trim().parse::<i64>().ok().filter(|limit| *limit >= 0);
-        Self { ms: limit("retention.ms"), bytes: limit("retention.bytes").map(i64::unsigned_abs) }
+        Self {
+            ms: limit("retention.ms"),
+            bytes: limit("retention.bytes").map(i64::unsigned_abs),
+            ..Self::default()
+        }
     }
 
-    /// Returns true if a log of `offsets` may have reached the limit on its size. A sample of `sample_offsets` took at
-    /// most `sample_bytes`. Brokers delete a segment only if the rest of the log still reaches the limit.
-    pub fn may_be_full(&self, offsets: u64, sample_offsets: u64, sample_bytes: u64) -> bool {
-        let estimate = u128::from(offsets) * u128::from(sample_bytes) / u128::from(sample_offsets.max(1));
-        // The records outside the sample may be larger.
-        let margin = if sample_offsets < offsets { 2 } else { 1 };
-        self.bytes.is_some_and(|limit| estimate * margin >= u128::from(limit))
+    /// Returns whether both logs have reached the limit on the size, or `None` if that is unknown. Brokers delete a
+    /// segment only if the rest of the log still reaches the limit. If only the mirror is that large, markers or fillers
+    /// have displaced its records.
+    pub fn is_full(&self) -> Option<bool> {
+        let Some(limit) = self.bytes else { return Some(false) };
+        let is_below = self.log_bytes.iter().flatten().any(|bytes| *bytes < limit);
+        (is_below || self.log_bytes.iter().all(Option::is_some)).then_some(!is_below)
     }
 }
 
@@ -145,7 +151,10 @@ mod tests {
         assert_eq!(of("compact"), super::Retention::default());
         let retention = of("compact,delete");
         assert_eq!((retention.ms, retention.bytes), (None, Some(1_000)));
-        assert!(retention.may_be_full(10, 10, 1_000) && retention.may_be_full(100, 10, 60));
-        assert!(!retention.may_be_full(10, 10, 999) && !retention.may_be_full(0, 0, 0));
+        let is_full = |log_bytes| super::Retention { log_bytes, ..retention }.is_full();
+        assert_eq!(is_full([Some(1_000), Some(1_000)]), Some(true));
+        assert_eq!(is_full([Some(999), Some(5_000)]), Some(false));
+        assert_eq!(is_full([None, Some(999)]), Some(false));
+        assert_eq!(is_full([None, Some(5_000)]), None);
     }
 }

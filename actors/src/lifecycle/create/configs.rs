@@ -8,7 +8,7 @@ use data_path::clusters::topic_configs::{self, alter, search};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::topic::durability::{self, MIN_IN_SYNC};
 use data_path::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
-use data_path::config::topic::{self, BOUND_BEFORE_3_6, inherited, overrides};
+use data_path::config::topic::{self, BOUND_BEFORE_3_6, inherited, overrides, size_limit};
 use data_path::support::concurrency::together;
 use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
@@ -155,6 +155,9 @@ pub(super) async fn change(context: &LinkContext, set_up: &mut SetUp) -> Result<
     let mut wanted = (*mirror.configs).clone();
     wanted.extend(readings.required_configs.clone());
     let mut changes = topic::difference(&wanted, &before);
+    if keeps_higher_size_limit(context, mirror, &wanted, &before) {
+        changes.remove(size_limit::KEY);
+    }
     changes.extend(topic::widen_bounds(&before));
     if readings.policy_mode == start_offset::CleanupPolicyMode::Reverted {
         let retention = temporary_cleanup_policy::original_retention(mirror);
@@ -162,6 +165,20 @@ pub(super) async fn change(context: &LinkContext, set_up: &mut SetUp) -> Result<
     }
     readings.altered = alter::apply(destination, &mirror.name, before, changes, Some(&*gate)).await?;
     Ok(())
+}
+
+/// An adopted topic can already be larger than the source's limit, which the config sync then holds.
+fn keeps_higher_size_limit(
+    context: &LinkContext,
+    mirror: &MirrorTopic,
+    wanted: &topic::Values,
+    actual: &topic::Values,
+) -> bool {
+    let applied = context.catalog.applied();
+    let link = applied.catalog.links.get(&context.link).filter(|_| mirror.adopted.is_some());
+    let held = link.and_then(|link| size_limit::to_hold(&applied.catalog, link, mirror, wanted));
+    held.zip(actual.get(size_limit::KEY))
+        .is_some_and(|(limit, has)| size_limit::bytes(has).is_none_or(|has| has > limit))
 }
 
 /// Reads the changed configs back.

@@ -137,7 +137,7 @@ pub fn release_held_configs<'a>(
     Box::pin(async move {
         let destination = clients.destination_for_changes(catalog, link)?;
         let Some(actual) = read_configs(&destination, link, mirror).await? else { return Ok(Vec::new()) };
-        let released = configs::release_after_deletion(&destination, mirror, &actual, &gate).await;
+        let released = configs::release_after_deletion(&destination, (link, mirror), &actual, &gate).await;
         released.map_err(|error| super::unreachable(&format!("cluster '{}'", link.destination), &error))
     })
 }

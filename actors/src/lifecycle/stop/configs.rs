@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use catalog::MirrorTopic;
 use catalog::stop::RECORDED_CONFIGS;
 use catalog::unfinished::{Owed, OwedConfig, OwedConfigs};
+use catalog::{Link, MirrorTopic};
 use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
+use data_path::config::topic::size_limit;
 use data_path::config::topic::{self, Changes, DEAD_LETTERS, HELD, Values, held_keys, held_values};
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
@@ -23,6 +24,7 @@ use kafka::{Client, Error, ErrorCode};
 use tokio::time::Instant;
 
 use super::loss::source_limit;
+use super::size_limits::Sizes;
 use super::stopping::is_promotion;
 use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
@@ -82,13 +84,13 @@ fn kept_defaults(of_brokers: &Values) -> Values {
 }
 
 /// Gives the topic of a deleted mirror, which has `current`, the source's last known values of the held configs, and undoes
-/// a temporary cleanup policy. Returns a sentence for each refusal.
+/// a temporary cleanup policy. Returns a sentence for each refusal, and for a size limit above the source's.
 ///
 /// # Errors
 /// Returns an error if a request got no response or the gate held it back.
 pub(crate) async fn release_after_deletion(
     destination: &Client,
-    mirror: &MirrorTopic,
+    (link, mirror): (&Link, &MirrorTopic),
     current: &Configs,
     gate: &Gate,
 ) -> Result<Vec<String>, Error> {
@@ -98,9 +100,18 @@ pub(crate) async fn release_after_deletion(
     source.extend(mirror.overridden_source_configs.clone());
     let mut changes = changes(current, &source);
     changes.extend(temporary_cleanup_policy::original_configs(mirror, current));
-    let altered =
-        alter::apply(destination, &mirror.name, topic::values(current), changes, Some(gate)).await?;
-    Ok(still_held(&altered))
+    let (before, mut remark) = (topic::values(current), None);
+    if let Some(limit) = size_limit::held(link, mirror) {
+        let metadata = destination.metadata(Some(&[&mirror.name])).await?;
+        if let Some(release) =
+            Sizes::read(destination, &metadata, &[mirror]).await.release(mirror, limit, &before)
+        {
+            changes.insert(size_limit::KEY.to_owned(), Some(release.value));
+            remark = release.remark;
+        }
+    }
+    let altered = alter::apply(destination, &mirror.name, before, changes, Some(gate)).await?;
+    Ok(still_held(&altered).into_iter().chain(remark).collect())
 }
 
 async fn read_kept_defaults(set: &StopSet<'_>) -> Result<Values, Wait> {
@@ -123,7 +134,9 @@ pub(super) async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     let follows_source = set.mirrors.iter().any(|mirror| is_promotion(mirror));
     let began = Instant::now();
     let check = at_stop::check(set, source_limit(set).await, follows_source);
-    let (checked, defaults) = tokio::join!(biased; check, Box::pin(read_kept_defaults(set)));
+    let (checked, defaults, sizes) =
+        tokio::join!(biased; check, Box::pin(read_kept_defaults(set)), Box::pin(read_sizes(set)));
+    let sizes = &sizes;
     let defaults = match &defaults {
         Ok(defaults) => defaults,
         Err(wait) => {
@@ -137,17 +150,26 @@ pub(super) async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     // The changes start together, so they share their requests.
     let mut releases = Vec::new();
     for (name, checked) in checked {
-        releases.push(async move { (name, async { release_held(set, checked?, defaults).await }.await) });
+        releases
+            .push(async move { (name, async { release_held(set, checked?, defaults, sizes).await }.await) });
     }
     together(releases).await.into_iter().collect()
 }
 
-/// Sets the held configs to the source's values, and undoes a temporary cleanup policy and the configs for
-/// removing fillers.
+async fn read_sizes(set: &StopSet<'_>) -> Sizes {
+    let held = set.mirrors.iter().filter(|mirror| mirror.replaced_configs.contains_key(size_limit::KEY));
+    let held: Vec<&MirrorTopic> = held.map(|mirror| &**mirror).collect();
+    let clusters = &set.context.clusters;
+    Sizes::read(clusters.destination(), &clusters.metadata().destination, &held).await
+}
+
+/// Sets the held configs to the source's values, and undoes a temporary cleanup policy, the hold on the size limit and the
+/// configs for removing fillers.
 async fn release_held(
     set: &StopSet<'_>,
     checked: CheckedTopic,
     kept_defaults: &Values,
+    sizes: &Sizes,
 ) -> Result<StepOutcome, Wait> {
     let CheckedTopic { mirror, held_at_source, destination, unauthorized, mut remarks } = checked;
     if held_at_source.is_none() {
@@ -161,8 +183,16 @@ async fn release_held(
     let mut source = kept_defaults.clone();
     source.extend(held_at_source.unwrap_or_else(|| mirror.overridden_source_configs.clone()));
     let source = &source;
+    let limit = set.context.applied_link().and_then(|link| size_limit::held(&link, &mirror));
+    let release = limit.and_then(|limit| {
+        let current =
+            destination.as_ref().map_or_else(|_| topic::values(&as_created(&mirror)), topic::values);
+        sizes.release(&mirror, limit, &current)
+    });
+    remarks.extend(release.as_ref().and_then(|release| release.remark.clone()));
     let all_changes = |current: &Configs| {
         let mut changes = changes(current, source);
+        changes.extend(release.clone().map(|release| (size_limit::KEY.to_owned(), Some(release.value))));
         changes.extend(temporary_cleanup_policy::original_configs(&mirror, current));
         changes.extend(topic::cleaning::restore(&mirror.replaced_configs, current));
         changes.extend(unauthorized.clone());
@@ -177,6 +207,10 @@ async fn release_held(
             let client = set.context.clusters.destination();
             let needed = all_changes(&current);
             let mut changes = topic::cleaning::restore_unseen(&mirror.replaced_configs, &current);
+            // A broker may not show a hold that has just begun.
+            let shown = current.get(size_limit::KEY).and_then(|has| size_limit::bytes(&has.value));
+            let unseen = limit.filter(|limit| shown == Some(*limit));
+            changes.extend(unseen.map(|limit| (size_limit::KEY.to_owned(), Some(limit.to_string()))));
             changes.extend(needed.clone());
             let mut altered = apply(client, &mirror.name, &current, changes, set.gate).await?;
             // The other keys were only a precaution. A policy that refuses them has also refused the temporary value.
@@ -273,7 +307,11 @@ async fn apply(
 /// Returns the configs that stand in for those of a topic that cannot be described.
 fn as_created(mirror: &MirrorTopic) -> Configs {
     let own = |value: &String| ConfigValue { value: value.clone(), source: ConfigSource::Topic };
-    mirror.configs.iter().map(|(key, value)| (key.clone(), own(value))).collect()
+    let mut configs: Configs = mirror.configs.iter().map(|(key, value)| (key.clone(), own(value))).collect();
+    if mirror.replaced_configs.contains_key(size_limit::KEY) {
+        configs.insert(size_limit::KEY.to_owned(), own(&size_limit::UNLIMITED.to_owned()));
+    }
+    configs
 }
 
 fn own_value(configs: &Configs, key: &str) -> Option<String> {

@@ -45,6 +45,7 @@ pub(crate) mod promotions;
 mod record;
 pub mod reports;
 mod schema_pass;
+mod size_limits;
 mod source_producers;
 mod steps;
 mod stopping;

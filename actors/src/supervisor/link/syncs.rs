@@ -35,6 +35,7 @@ use crate::sync::group_offsets;
 use crate::sync::group_offsets::rounds::restored_offsets::OffsetRestore;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
+use crate::sync::log_starts::size_limits::SizeLimits;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
 use crate::sync::recovery::RecordWriter;
 use crate::sync::runner::{self, LinkTask};
@@ -75,6 +76,7 @@ impl LinkContext {
             self.rounds(|_| DeletedTopics::default()),
             self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
+            self.rounds(|_| SizeLimits::default()),
             self.rounds(|_| StopFinisher::default()),
             self.rounds(|_| MissedTombstoneWatch),
             self.rounds(TransactionalIdRefresher::new),

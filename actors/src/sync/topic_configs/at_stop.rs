@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use catalog::MirrorTopic;
 use data_path::clusters::log_offsets::Unreadable;
+use data_path::clusters::log_sizes;
 use data_path::clusters::topic_configs::source::assumed;
 use data_path::config::topic::left_out::Reason;
 use data_path::config::topic::{Changes, Values, values_at_stop};
@@ -97,6 +98,7 @@ async fn try_check(
     let include = settings::topic::synced_topic_configs(&link.configs);
     let mut keys = BTreeSet::from_iter(read::keys(&include));
     keys.extend(set.mirrors.iter().flat_map(|mirror| mirror.replaced_configs.keys()).map(String::as_str));
+    keys.insert(log_sizes::TIERED);
     let keys = Vec::from_iter(keys);
     let mut topics: Vec<Topic> = set.mirrors.iter().map(Topic::unread).collect();
     let (sources, read) =

@@ -128,7 +128,9 @@ impl ConfigSync {
         let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.context.node));
         managed
             .map(|mirror| (mirror, cleaning::limits(link, mirror)))
-            .filter(|(mirror, limits)| !limits.is_empty() || !mirror.replaced_configs.is_empty())
+            .filter(|(mirror, limits)| {
+                !limits.is_empty() || cleaning::has_had_limits(&mirror.replaced_configs)
+            })
             .map(|(mirror, limits)| (mirror.name.clone(), limits))
             .collect()
     }
@@ -197,7 +199,7 @@ impl ConfigSyncRound<'_> {
     }
 
     /// Returns true once the catalog has these entries. Otherwise the next round, or the next owner, tries again.
-    async fn record_replaced(&self, mirror: &MirrorTopic, configs: ReplacedConfigs) -> bool {
+    pub(super) async fn record_replaced(&self, mirror: &MirrorTopic, configs: ReplacedConfigs) -> bool {
         let Some(assignment_epoch) = mirror.manager_assignment().map(|owner| owner.epoch) else {
             return false;
         };

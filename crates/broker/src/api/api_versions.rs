@@ -27,7 +27,8 @@ impl Handler for ApiVersions {
             return Step::Done(ApiVersionsResponse::default().with_error_code(Code::InvalidRequest.code()));
         }
         let profile = state.profile.for_client(&caller.client_id);
-        let ranges = APIS.iter().filter_map(|api| {
+        let is_offered = |key| key != ApiKey::DescribeLogDirs || state.settings.offers_log_sizes;
+        let ranges = APIS.iter().filter(|api| is_offered(api.key)).filter_map(|api| {
             let (first, last) = profile.mask(api.key as i16, api.versions.clone().into_inner())?;
             Some(range(api.key, first, last))
         });

@@ -18,6 +18,7 @@ mod describe_acls;
 mod describe_cluster;
 pub(crate) mod describe_configs;
 mod describe_groups;
+mod describe_log_dirs;
 mod describe_producers;
 mod describe_transactions;
 mod end_txn;
@@ -190,6 +191,7 @@ pub(crate) const APIS: &[Api] = &[
     api::<create_partitions::CreatePartitions>(ApiKey::CreatePartitions),
     api::<incremental_alter_configs::IncrementalAlterConfigs>(ApiKey::IncrementalAlterConfigs),
     api::<describe_cluster::DescribeCluster>(ApiKey::DescribeCluster),
+    api::<describe_log_dirs::DescribeLogDirs>(ApiKey::DescribeLogDirs),
     api::<describe_producers::DescribeProducers>(ApiKey::DescribeProducers),
     api::<describe_transactions::DescribeTransactions>(ApiKey::DescribeTransactions),
     api::<list_transactions::ListTransactions>(ApiKey::ListTransactions),

@@ -5,7 +5,7 @@
 //! - `capabilities` finds out what a cluster can do.
 //! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
 //! - `gap_sample` estimates the gaps of a source topic.
-//! - `high_watermarks` reads the ends of many topics at once.
+//! - `high_watermarks` reads the ends of many topics at once, and `log_sizes` their sizes.
 //! - `log` reads and compares logs. `sequences` has the rules for producer sequence numbers.
 //! - `topic_configs` sets configs on a destination that may refuse some of them.
 //! - `temporary_cleanup_policy` lets a compacted mirror be trimmed.
@@ -24,6 +24,7 @@ pub mod link_clients;
 pub mod link_clusters;
 pub mod log;
 pub mod log_offsets;
+pub mod log_sizes;
 pub mod mirror_maker_topic;
 pub mod ownership;
 pub mod partition_leaders;

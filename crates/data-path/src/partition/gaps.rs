@@ -1,13 +1,17 @@
 //! Acquires the method by which a mirror partition fills gaps. The resume check does this only after the
 //! first gap has appeared.
 
+use std::time::Duration;
+
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Action, Capability, Catalog, Fill, FillIdentity, Link, MirrorError, MirrorKey, MirrorTopic};
 use kafka::api::producers;
 use kafka::api::versions::{self, ApiKey};
 use kafka::{Error, ErrorCode};
+use tokio::time::{Instant, sleep};
 
 use crate::config::link::GapFill;
+use crate::config::topic::size_limit;
 use crate::partition::arguments::OwnedPartition;
 use crate::partition::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::error_policy::ErrorAction;
@@ -18,9 +22,44 @@ use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{EarlyFill, GapFillMethod};
 use crate::support::catalog_port::CatalogPort;
 
+/// The longest wait for the config sync to hold the size limit. After it, copying matters more than the oldest records.
+const SIZE_HOLD_WAIT: Duration = Duration::from_secs(15);
+/// The sync records a hold first, and the brokers then need a moment to apply it.
+const SIZE_HOLD_POLL: Duration = Duration::from_millis(250);
+
 /// Returns the fill method for the next run. Except in a first copy, no request is sent until the partition has met a
 /// gap.
 pub async fn acquire_fill_method(
+    pipeline: &Pipeline,
+    catalog: &dyn CatalogPort,
+    context: &ResumeContext,
+    resume_point: &ResumePoint,
+    owned: OwnedPartition<'_>,
+) -> Result<GapFillMethod, ResumeError> {
+    let mirror = owned.mirror;
+    let method = choose_fill_method(pipeline, catalog, context, resume_point, owned).await?;
+    if !matches!(method, GapFillMethod::NotAcquired | GapFillMethod::Fail) {
+        wait_for_size_hold(catalog, mirror).await;
+    }
+    Ok(method)
+}
+
+/// Waits until the brokers no longer apply a size limit that markers or fillers could exceed.
+async fn wait_for_size_hold(catalog: &dyn CatalogPort, key: &MirrorKey) {
+    let is_awaited = || {
+        let applied = catalog.applied();
+        let found = applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(key));
+        found.is_some_and(|(link, mirror)| size_limit::is_awaited(&applied.catalog, link, mirror))
+    };
+    let until = Instant::now() + SIZE_HOLD_WAIT;
+    let mut was_awaited = is_awaited();
+    while was_awaited && Instant::now() < until {
+        was_awaited = is_awaited();
+        sleep(SIZE_HOLD_POLL).await;
+    }
+}
+
+async fn choose_fill_method(
     pipeline: &Pipeline,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,

@@ -18,6 +18,7 @@ use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::{Action, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use consensus::Applied;
+use data_path::config::topic::cleaning;
 use data_path::config::topic::overrides;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
@@ -295,13 +296,14 @@ async fn release_held_configs(
 }
 
 async fn restore_configs(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> ApiResult<()> {
-    if mirror.replaced_configs.is_empty() {
+    if !cleaning::has_had_limits(&mirror.replaced_configs) {
         return Ok(());
     }
     let restore = after_delete::restore_configs(&api.clients, catalog, link, mirror, None);
     within(RESTORE_TIMEOUT, destination_of(link), restore).await.map_err(|error| {
-        let originals =
-            mirror.replaced_configs.iter().map(|(key, config)| format!("{key}={}", config.original));
+        let limited =
+            mirror.replaced_configs.iter().filter(|(key, _)| cleaning::KEYS.contains(&key.as_str()));
+        let originals = limited.map(|(key, config)| format!("{key}={}", config.original));
         let message = format!(
             "topic '{}' may still have the configs for removing fillers: {error}; set {} with Kafka's tools",
             mirror.name,

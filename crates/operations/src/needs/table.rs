@@ -87,8 +87,13 @@ pub static RULES: &[Rule] = &[
     grant(Destination, Topics, &[Alter], "add partitions").wanted(MIRRORS),
     grant(Destination, Topics, &[Delete], RESTORE).required(&[Restore]),
     grant(Destination, Topics, &[Delete], SKIP).required(&[Emptying]),
-    grant(Destination, Topics, &[Delete], "move log start offsets, and delete the copies of deleted topics")
-        .wanted(MIRRORS),
+    grant(
+        Destination,
+        Topics,
+        &[Delete],
+        "move log start offsets, apply size limits, and delete the copies of deleted topics",
+    )
+    .wanted(MIRRORS),
     grant(Destination, Topics, &[Delete], FOLLOW_DELETIONS)
         .with_key(&LOG_START_SYNC_ENABLE)
         .required(&[Mirroring]),

@@ -95,7 +95,7 @@ impl VerifyCommand {
             mirror,
             limit: if self.all { Limit::All } else { Limit::Last(self.last) },
             rate_limiter: ReadRateLimiter::new(self.max_bytes_per_second, Instant::now()),
-            read_retention: &mut |topic| retention.read(topic),
+            read_retention: &mut |topic, partition| retention.read(topic, partition),
             on_progress: &mut watch,
         };
         audit.run(topics)
@@ -173,7 +173,11 @@ fn plan(client: &Client, command: &VerifyCommand) -> Result<VerifyPlan, Failure>
     Ok(VerifyPlan {
         source: target(Side::Source, source_name, &link.source_cluster_id, &source_config)?,
         mirror: target(Side::Mirror, destination_name, &link.destination_cluster_id, &destination_config)?,
-        retention: RetentionReader::new(destination_config, runtime.clone(), command.timeout),
+        retention: RetentionReader::new(
+            [source_config, destination_config],
+            runtime.clone(),
+            command.timeout,
+        ),
         link,
         topics,
         unmirrored,

@@ -32,6 +32,10 @@ pub fn limits(link: &Link, mirror: &MirrorTopic) -> Limits {
     limits
 }
 
+pub fn has_had_limits(replaced: &ReplacedConfigs) -> bool {
+    KEYS.iter().any(|key| replaced.contains_key(*key))
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CleaningPlan {
     /// The entries that the catalog must have before the topic is changed.

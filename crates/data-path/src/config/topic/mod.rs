@@ -4,6 +4,7 @@
 //! - [`lacking`] finds the source's overrides that a mirror will not have after its stop.
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
+//! - [`size_limit`] decides when Lockstep applies `retention.bytes` in place of the brokers.
 //! - [`overrides`] holds the values that one mirror has in place of its source's.
 //! - [`inherited`] lists the keys that a restored topic leaves to its brokers.
 //! - [`reversal`] decides which values a former source keeps.
@@ -18,6 +19,7 @@ pub mod left_out;
 pub mod overrides;
 pub mod retention;
 pub mod reversal;
+pub mod size_limit;
 pub mod unwritable;
 
 use std::collections::{BTreeMap, BTreeSet};
