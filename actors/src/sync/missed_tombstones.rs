@@ -1,10 +1,9 @@
-//! Detects that a mirror may have missed tombstones and may hold keys that are deleted at the source (ADR
-//! 13).
+//! Reports that a mirror which reads a staging topic may have missed tombstones (ADR 13). Any other mirror writes them
+//! into its gaps itself.
 //!
-//! The source's log cleaner removes a tombstone `delete.retention.ms` after it was written. A mirror that
-//! reads later finds a gap and keeps the deleted key. It is impossible to tell afterwards which gaps held a
-//! tombstone, so the catalog records the first gap that may have held one, for an operator to assess. The
-//! task sends no request until a partition reports such a gap.
+//! The source's log cleaner removes a tombstone `delete.retention.ms` after it was written. The source has moved on when a
+//! staged gap is filled, so it cannot tell which keys were deleted. The catalog records the first gap that may have held a
+//! tombstone, for an operator to assess. The task sends no request until a partition reports such a gap.
 
 use std::sync::Arc;
 use std::time::Duration;

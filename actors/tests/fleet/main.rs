@@ -19,6 +19,7 @@ mod large_clusters;
 mod logins;
 mod many_topics;
 mod min_in_sync;
+mod missed_tombstones;
 mod ownership;
 mod paced_reads;
 mod panics;

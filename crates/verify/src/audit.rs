@@ -149,6 +149,9 @@ impl Audit<'_> {
         {
             row.notes.extend((count > 0).then(|| Note::Fillers { side, count }.to_string()));
         }
+        row.notes.extend(
+            (comparison.substitutes > 0).then(|| Note::Substitutes(comparison.substitutes).to_string()),
+        );
         row.to_offset = Some(comparison.position());
         (row.records, row.bytes) = (comparison.records, comparison.bytes);
         let difference = match found? {
@@ -270,10 +273,18 @@ impl Audit<'_> {
             });
             while let Some(message) = &mirror {
                 let found = record(message)?;
-                if !found.is_filler() || found.offset >= gap_end || source.as_ref() == Some(&found) {
+                let is_substitute = found.is_substitute_tombstone();
+                if !(found.is_filler() || is_substitute)
+                    || found.offset >= gap_end
+                    || source.as_ref() == Some(&found)
+                {
                     break;
                 }
-                comparison.mirror_fillers += 1;
+                *(if is_substitute {
+                    &mut comparison.substitutes
+                } else {
+                    &mut comparison.mirror_fillers
+                }) += 1;
                 mirror = self.mirror.next(at_mirror, found.offset + 1, to)?;
             }
             let found = mirror.as_ref().map(record).transpose()?;

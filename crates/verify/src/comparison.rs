@@ -25,6 +25,8 @@ pub struct Comparison {
     pub source_fillers: u64,
     /// The number of fillers that were skipped at the mirror.
     pub mirror_fillers: u64,
+    /// The number of tombstones in gaps that were skipped on either side.
+    pub substitutes: u64,
 }
 
 /// The result of comparing one pair of records.
@@ -50,6 +52,7 @@ impl Comparison {
             keyless_left_out: 0,
             source_fillers: 0,
             mirror_fillers: 0,
+            substitutes: 0,
         }
     }
 
@@ -78,9 +81,10 @@ impl Comparison {
     /// Skips the source's next record if it is a filler that the mirror lacks. A source that is or was a mirror
     /// may hold fillers. Returns true if the record was skipped.
     pub fn skip_filler(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
-        let is_skipped = source.is_filler() && mirror.is_none_or(|mirror| mirror.offset > source.offset);
+        let is_in_gap = source.is_filler() || source.is_substitute_tombstone();
+        let is_skipped = is_in_gap && mirror.is_none_or(|mirror| mirror.offset > source.offset);
         if is_skipped {
-            self.source_fillers += 1;
+            *(if source.is_filler() { &mut self.source_fillers } else { &mut self.substitutes }) += 1;
             self.position = source.offset + 1;
         }
         is_skipped

@@ -54,6 +54,8 @@ pub enum Note {
     Fillers { side: Side, count: u64 },
     /// The mirror lacks this many records that later records or tombstones have replaced.
     Compacted(u64),
+    /// One log has this many tombstones in place of those that the other has removed.
+    Substitutes(u64),
 }
 
 /// Returns the range to compare. The caller must read the mirror's end offset before the source's. Otherwise
@@ -128,6 +130,9 @@ impl fmt::Display for Note {
                 f,
                 "the {side} has {count} fillers in gaps; consumers see them, and they were not compared"
             ),
+            Self::Substitutes(count) => {
+                write!(f, "{count} tombstones in gaps stand for those that the other log has removed")
+            }
             Self::Compacted(count) => {
                 write!(f, "compaction has removed {count} replaced or deleted records from the mirror only")
             }

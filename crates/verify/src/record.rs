@@ -23,8 +23,14 @@ pub struct Record<'a> {
 
 /// The header of the filler records that `gap.fill=record` writes at offsets where the source has no record.
 const FILLER_HEADER: &str = "__lockstep.filler";
+/// The header of a tombstone that Lockstep has written into a gap, because the source had removed its own.
+const SUBSTITUTE_HEADER: &str = "__lockstep.deleted";
 
 impl Record<'_> {
+    pub fn is_substitute_tombstone(&self) -> bool {
+        self.value.is_none() && matches!(self.headers.as_slice(), [(SUBSTITUTE_HEADER, None | Some([]))])
+    }
+
     /// Returns true if this is a filler record, which has no counterpart in the source.
     pub fn is_filler(&self) -> bool {
         self.value.is_none() && matches!(self.headers.as_slice(), [(FILLER_HEADER, None | Some([]))])

@@ -74,6 +74,7 @@ impl LinkSupervisorState {
             readers: Default::default(),
             over_limit: None,
             keyless: Default::default(),
+            tombstones: Default::default(),
             displaced_at: None,
         };
         let stats = self.node_context.status_registry.register_partition(&mirror_key, &mirror, *partition);

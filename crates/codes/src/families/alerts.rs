@@ -112,7 +112,7 @@ pub const ALERTS: Family = Family {
         Code {
             name: "LockstepTombstonesMissed",
             meaning: "In the last hour, a compacted mirror lagged by more than its source's \
-                delete.retention.ms.",
+                delete.retention.ms, and could not write all the tombstones that it had missed.",
             consequence: "It may keep keys that the source has deleted.",
             fix: "Find the topic whose missed_deletions is not null in 'lockstep mirror list -o json'. Raise \
                 delete.retention.ms at the source, and recreate the mirror. See \

@@ -154,7 +154,7 @@ table! {
          --link LINK --all'. If records are missing, mirror the source under another name, or recreate the mirror. \
          Otherwise run 'lockstep mirror dismiss-foreign-config TOPIC --link LINK' before the mirror stops.";
     MissedDeletions(Warning, Incomplete) in MissedDeletions:
-        "The source may have removed tombstones before they were mirrored.",
+        "The source may have removed tombstones before they were mirrored, and Lockstep could not replace them all.",
         "The mirror may hold keys that were deleted at the source.",
         "For an exact copy, delete only the mirror, and mirror the source under another name. If the source has \
          every record that you need, you can recreate the mirror with its topic instead.";

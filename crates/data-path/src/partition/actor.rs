@@ -23,7 +23,9 @@ use crate::partition::prefix::Feed;
 use crate::partition::resume::task::{self, ResumeTask};
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::staged::StagedFeed;
-use crate::partition::{cleaning, error_policy, first_copy, leader, logging, prefix_trim, readers, tasks};
+use crate::partition::{
+    cleaning, deleted_keys, error_policy, first_copy, leader, logging, prefix_trim, readers, tasks,
+};
 use crate::pipeline::RunObserver;
 use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
@@ -53,7 +55,7 @@ struct CurrentRun {
     run: u64,
     resume_point: ResumePoint,
     trim_task: Option<AbortOnDrop>,
-    /// The tasks that follow cleaner fillers, a first copy, or the readers of prefix fillers.
+    /// The tasks that follow cleaner fillers, a first copy, planned tombstones, or the readers of prefix fillers.
     watch_tasks: Vec<AbortOnDrop>,
     feeder: Feeder,
     appender: Appender,
@@ -369,6 +371,10 @@ impl PartitionActorState {
             .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
         watch_tasks.extend(cleaning::start(&self.arguments, myself, run, resume_point, self.cleanings));
         watch_tasks.extend(first_copy::start(&self.arguments, myself, run, resume_point));
+        let freeing = deleted_keys::free_when_written(&context.tombstones, &stats);
+        watch_tasks.extend(
+            freeing.map(|task| AbortOnDrop::new(tasks::spawn("TombstonePlan", myself.clone(), task))),
+        );
         let assignment = FetchAssignment {
             source: resume_point.source.clone(),
             position: kafka::api::fetch::FetchPosition {
@@ -385,6 +391,7 @@ impl PartitionActorState {
             visible_from: resume_point.visible_from(),
             continuity: resume_point.continuity,
             split_options: resume_point.split_options(),
+            tombstone_guard: resume_point.tombstone_guard.clone(),
             gap_dating: GapTimestamps::after(resume_point.newest_ms),
             queue_key: key,
             appender,

@@ -8,6 +8,7 @@ mod actor;
 mod arguments;
 mod cleaning;
 mod context;
+mod deleted_keys;
 pub(crate) mod divergence;
 pub mod error_policy;
 pub mod first_copy;

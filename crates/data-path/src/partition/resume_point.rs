@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::partition::prefix::{self, Feed};
 use crate::pipeline::append_queue::{GapFillMethod, QueueStart};
 use crate::pipeline::fetcher::Continuity;
+use crate::pipeline::tombstone_guard::TombstoneGuard;
 
 /// Everything a run needs to begin.
 #[derive(Clone, Debug)]
@@ -29,6 +30,7 @@ pub struct ResumePoint {
     pub filler_timestamp_ms: i64,
     /// This run leaves out the records without a key below this offset.
     pub keyless_below: i64,
+    pub tombstone_guard: Option<TombstoneGuard>,
     pub queue_start: QueueStart,
     /// The highest epoch of the partition's gap markers that the destination knows.
     pub marker_epoch: Option<i32>,

@@ -8,6 +8,7 @@
 //! - `credit` limits the bytes between fetch and acknowledgement, within the link's share of the node's `memory`.
 //! - `marker_producers` has the producer ids that the partitions of a mirror share for their gap markers.
 //! - `read_replicas` knows which partitions are fetched from a follower.
+//! - `tombstone_guard` stops a fetcher at a gap that may have held a tombstone.
 
 pub mod append_queue;
 pub(crate) mod appender;
@@ -19,6 +20,7 @@ pub mod filler;
 mod marker_producers;
 pub mod memory;
 pub(crate) mod read_replicas;
+pub mod tombstone_guard;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +56,8 @@ pub trait RunObserver: Send + Sync {
 
 /// The number of partitions of a link that may read their mirror for cleaner fillers at a time. It bounds the memory.
 const FILLER_SCANS_MAX: usize = 4;
+/// The bytes that a link's searches for missed tombstones, and their unwritten results, take together.
+const TOMBSTONE_BYTES_MAX: usize = 128 << 20;
 
 type Slots<K, T> = Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<Option<T>>>>>;
 
@@ -73,6 +77,7 @@ pub struct Pipeline {
     turns: Arc<tokio::sync::Mutex<()>>,
     marker_producers: MarkerProducers,
     filler_scans: Semaphore,
+    tombstone_memory: Arc<Semaphore>,
     fill_orders: Mutex<BTreeMap<i32, FillOrder>>,
 }
 
@@ -91,6 +96,7 @@ impl Pipeline {
             turns: Arc::default(),
             marker_producers: MarkerProducers::default(),
             filler_scans: Semaphore::new(FILLER_SCANS_MAX),
+            tombstone_memory: Arc::new(Semaphore::new(TOMBSTONE_BYTES_MAX)),
             fill_orders: Mutex::default(),
         })
     }
@@ -113,6 +119,11 @@ impl Pipeline {
 
     pub fn filler_scans(&self) -> &Semaphore {
         &self.filler_scans
+    }
+
+    /// Has one permit for each byte.
+    pub fn tombstone_memory(&self) -> Arc<Semaphore> {
+        self.tombstone_memory.clone()
     }
 
     /// Returns the slot for the producer id with which this mirror's partitions write their first markers. Producer

@@ -53,6 +53,7 @@ pub struct MirrorMetrics {
 
 impl MirrorMetrics {
     pub fn batches(&self, path: AppendPath) -> &Count {
+        let path = if path == AppendPath::Tombstones { AppendPath::Reencoded } else { path };
         &self.batches[path as usize]
     }
 

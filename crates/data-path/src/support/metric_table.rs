@@ -24,7 +24,7 @@ declare_metrics! {
         "The limit for the credit of all links together on this node, which --memory-max sets.";
     MISSED_DELETIONS: Counter("lockstep_missed_deletions_total", Count, [])
         "Times that a partition of a compacted mirror topic lagged by more than the source topic's \
-         delete.retention.ms, so that deleted keys may remain in the mirror.";
+         delete.retention.ms and could not write all missed tombstones, so that deleted keys may remain.";
 
     FETCH_SECONDS: Histogram("lockstep_fetch_seconds", Seconds, [link])
         "Time from a Fetch request to its response, including the time that the source broker waited for \

@@ -17,6 +17,7 @@ pub(crate) mod piece;
 pub mod records;
 pub mod reencode;
 pub mod split;
+pub mod tombstones;
 pub mod transactional;
 
 pub use checksum::crc32c;

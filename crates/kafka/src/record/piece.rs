@@ -13,6 +13,8 @@ pub enum AppendPath {
     Coalesced,
     /// Filler records, which do not come from the source.
     Filler,
+    /// Tombstones that the source no longer has. The metrics count them as re-encoded.
+    Tombstones,
 }
 
 /// The offsets `from..to`, at which a consumer sees no record. They hold markers or aborted records, or

@@ -259,12 +259,17 @@ pub fn same_records(mirror: &RawBatch, source: &RawBatch) -> Result<(), RecordMi
     for record in records {
         let record = record.map_err(unreadable("source", source))?;
         let found = record_at(&mut mirrored, record.offset).map_err(unreadable("mirror", mirror))?;
-        let found = found.filter(|found| !is_cleaner_filler(found) && !is_cleaner_filler(&record));
+        let found = found.filter(|found| !is_in_gap(found) && !is_in_gap(&record));
         if let Some(what) = found.and_then(|found| difference(&found, &record)) {
             return Err(RecordMismatch::Differs { offset: record.offset, what });
         }
     }
     Ok(())
+}
+
+/// Returns true if the record takes an offset at which another replica of the original may still have a record.
+fn is_in_gap(record: &Record<'_>) -> bool {
+    is_cleaner_filler(record) || super::tombstones::is_substitute(record)
 }
 
 /// Skips the records before `offset`, and returns the record at `offset` if there is one.

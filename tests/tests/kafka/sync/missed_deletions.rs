@@ -1,15 +1,13 @@
-//! Tests a mirror of a compacted topic that falls behind by more than the source's tombstone retention. The
-//! mirror keeps keys that the source has deleted. Lockstep cannot identify those keys, so it reports the risk
-//! and keeps that report.
+//! Tests a mirror of a compacted topic that falls behind by more than the source's tombstone retention. Lockstep finds
+//! the keys that the source has deleted, and writes their tombstones into the gaps.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
 use tests::kafka::client::write_key;
 use tests::load::compaction;
-use tests::load::create_topic;
+use tests::load::{create_topic, now_ms};
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
@@ -26,12 +24,9 @@ const CLEANED_LIMIT: Duration = Duration::from_secs(90);
 /// A segment rolls when a new record arrives after one second.
 const PULSE_EVERY: Duration = Duration::from_millis(1_100);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
-/// Lockstep queries the source every five seconds.
-const REPORTED_LIMIT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(500);
 
 #[test]
-fn mirror_reports_that_it_may_have_missed_tombstones() {
+fn a_mirror_deletes_the_keys_whose_tombstones_it_has_missed() {
     Scenario::share("missed-deletions", |scenario| {
         scenario.sampled_versions(|version, parent| miss_tombstones(scenario, version, parent))
     });
@@ -48,6 +43,10 @@ fn miss_tombstones(scenario: &Scenario, version: &str, parent: &Path) -> Result<
         create_topic(&bootstrap, topic, 1, &configs)?;
     }
     write_all(DELETED, Some("a value"))?;
+    // The mirrors keep their tombstones, so that `verify` meets them.
+    fixture
+        .node
+        .set_link_configs(LINK, &[("topic.config.sync.include", "retention.ms,segment.ms,others")])?;
     let topics = TOPICS.map(|(topic, _)| topic);
     fixture.mirror(&topics)?;
     topics.iter().try_for_each(|topic| fixture.settle(topic, CATCH_UP_LIMIT))?;
@@ -67,35 +66,24 @@ fn miss_tombstones(scenario: &Scenario, version: &str, parent: &Path) -> Result<
     fixture.node.cli(&["link", "resume", LINK])?;
     topics.iter().try_for_each(|topic| fixture.settle(topic, CATCH_UP_LIMIT))?;
 
-    let reported = |bridge: &LinkFixture, topic: &str| -> Result<Value> {
-        Ok(bridge.node.mirror_json(WEST, LINK, topic)?["missed_deletions"].take())
-    };
-    let short =
-        poll_until(REPORTED_LIMIT, POLL, || reported(&fixture, topics[0]).ok()?.as_str().map(str::to_owned));
-    let short = short.with_context(|| format!("nothing is told after {REPORTED_LIMIT:?}"))?;
-    eprintln!("{short}");
-    for part in ["partitions 0 ", "offset 1 ", "for 1 s"] {
-        ensure!(short.contains(part), "'{part}' isn't told: {short}");
-    }
-    ensure!(
-        reported(&fixture, topics[1])?.is_null(),
-        "a mirror that got every deletion: {}",
-        reported(&fixture, topics[1])?
-    );
-    let holds = |topic: &str| -> Result<[bool; 2]> {
+    for topic in topics {
         let (source, mirror) = fixture.sides(topic);
-        let key = (0, DELETED.as_bytes().to_vec());
-        Ok([latest_by_key(&source)?.contains_key(&key), latest_by_key(&mirror)?.contains_key(&key)])
-    };
-    ensure!(holds(topics[0])? == [false, true], "what is told isn't so: {:?}", holds(topics[0])?);
-    ensure!(holds(topics[1])? == [false, false], "{:?}", holds(topics[1])?);
-
+        let keys = latest_by_key(&mirror)?;
+        ensure!(!keys.contains_key(&(0, DELETED.as_bytes().to_vec())), "'{topic}' keeps the deleted key");
+        ensure!(keys == latest_by_key(&source)?, "'{topic}' differs from its source");
+        let reported = fixture.node.mirror_json(WEST, LINK, topic)?["missed_deletions"].take();
+        ensure!(reported.is_null(), "'{topic}' reports {reported}");
+    }
+    // The next resume check and `verify` accept the new tombstone, once both logs have lost the deleted value.
     fixture.node.kill9()?;
     fixture.node.restart()?;
-    let again =
-        poll_until(REPORTED_LIMIT, POLL, || reported(&fixture, topics[0]).ok()?.as_str().map(str::to_owned));
-    ensure!(again.as_ref() == Some(&short), "after a restart: {again:?}");
-    let text = fixture.node.cli(&["mirror", "describe", topics[0], "--link", LINK])?;
-    ensure!(text.lines().any(|line| line.starts_with("Deletions") && line.ends_with(&short)), "{text}");
+    let mut last = String::new();
+    let is_verified = poll_until(CLEANED_LIMIT, PULSE_EVERY, || {
+        write_all(&format!("key-{}", now_ms()), Some("tick")).ok()?;
+        let verified = fixture.node.cli(&["verify", topics[0], "--link", LINK, "--all"]);
+        verified.map_err(|error| last = format!("{error:#}")).ok()
+    });
+    let verified = is_verified.context(last)?;
+    ensure!(verified.contains("1 tombstones in gaps"), "{verified}");
     fixture.node.sigterm()
 }

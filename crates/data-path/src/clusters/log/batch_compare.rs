@@ -4,6 +4,7 @@ use kafka::record::batch::RawBatch;
 use kafka::record::filler::is_gap_filler;
 use kafka::record::reencode::{self, RecordMismatch};
 use kafka::record::split::Piece;
+use kafka::record::tombstones::has_substitute;
 
 use crate::clusters::log::invisible_tail::has_records;
 
@@ -38,7 +39,8 @@ pub(crate) fn compare_batches(mirror: &RawBatch, source: &RawBatch) -> Result<()
         // A padded batch has a filler or a hole at the marker's offset.
         let from = source.header.base_offset.max(mirror.header.base_offset);
         let has_gap = || matches!(reencode::reencode(mirror, from).as_deref(), Ok([Piece::Gap(_), ..]));
-        let is_mirrored_record = has_records(mirror) && !mirror.header.is_transactional() && !has_gap();
+        let is_mirrored_record =
+            has_records(mirror) && !mirror.header.is_transactional() && !has_gap() && !has_substitute(mirror);
         return if is_mirrored_record { Err(RecordMismatch::Differs { offset: last, what }) } else { Ok(()) };
     }
     if !mirror.header.is_control() {
@@ -49,7 +51,8 @@ pub(crate) fn compare_batches(mirror: &RawBatch, source: &RawBatch) -> Result<()
             return same;
         }
     }
-    if source.header.is_transactional() {
+    // After a reversal, the source may have put a tombstone into a gap that the mirror has as a marker.
+    if source.header.is_transactional() || has_substitute(source) {
         return Ok(());
     }
     match reencode::reencode(source, last).as_deref() {

@@ -20,6 +20,7 @@ use crate::partition::context::reader_history::ReaderHistory;
 use crate::partition::machine::InFlightExpiry;
 use crate::partition::resume_point::ResumePoint;
 use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, LateWrites, QueueEnd, QueueStopReason};
+use crate::pipeline::tombstone_guard::SharedGuardState;
 
 /// Kafka's default of `max.message.bytes`.
 pub const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
@@ -85,6 +86,7 @@ pub struct ResumeContext {
     /// The log end offset at the time when the topic became a mirror.
     pub adopted_end: i64,
     pub keyless: KeylessState,
+    pub tombstones: SharedGuardState,
     pub readers: ReaderHistory,
 }
 
@@ -188,6 +190,7 @@ pub mod tests {
             batch_bytes: BatchSizeLimits { max: 1_048_588, coalesced_max: 512 * 1024 },
             over_limit: None,
             keyless: KeylessState::default(),
+            tombstones: Arc::default(),
             readers: ReaderHistory::default(),
             displaced_at: None,
         }

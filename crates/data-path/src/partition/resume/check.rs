@@ -166,6 +166,7 @@ pub async fn find_resume_point(
         is_compacted: policy.is_compacted,
         filler_timestamp_ms,
         keyless_below: 0,
+        tombstone_guard: None,
         queue_start: with_late_writes(queue_start, started_at, records_end),
         marker_epoch: producer_state::marker_epoch(context, &producers),
         source: context.source.clone(),

@@ -79,6 +79,7 @@ pub(super) async fn find_resume_point(
         is_compacted: false,
         filler_timestamp_ms: NO_TIMESTAMP,
         keyless_below: 0,
+        tombstone_guard: None,
         queue_start: with_late_writes(queue_start, started_at, records_end),
         marker_epoch: producer_state::marker_epoch(context, &producers),
         source: context.source.clone(),

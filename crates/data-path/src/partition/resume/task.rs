@@ -20,7 +20,7 @@ use crate::partition::resume::check::{self, ResumeFindings};
 use crate::partition::resume::held;
 use crate::partition::resume_error::ResumeError;
 use crate::partition::resume_point::ResumePoint;
-use crate::partition::{cleaning, gaps, keyless, message_size, readers, tasks};
+use crate::partition::{cleaning, deleted_keys, gaps, keyless, message_size, readers, tasks};
 use crate::pipeline::Pipeline;
 use crate::pipeline::fetch_group::FetchGroup;
 use crate::pipeline::fetcher;
@@ -99,6 +99,7 @@ pub fn start(
     let assignment_epoch = *assignment_epoch;
     tasks::spawn("PartitionCheck", myself.clone(), async move {
         let mut findings = ResumeFindings::default();
+        let mut suspect = None;
         let check = async {
             let mirror = &mirror;
             if !catalog.owns(mirror, partition, assignment_epoch) {
@@ -128,6 +129,18 @@ pub fn start(
                 message_size::raise_limit(&clusters, &locks, &catalog, &context.mirror, &owned, bytes)
                     .await?;
             }
+            let topic = catalog
+                .applied()
+                .catalog
+                .links
+                .get(&mirror.link)
+                .and_then(|link| link.mirrors.get(&mirror.topic).cloned());
+            (resumed.resume_point.tombstone_guard, suspect) =
+                Box::pin(deleted_keys::guard(&clusters, topic.as_deref(), &context, &resumed.resume_point))
+                    .await?;
+            if suspect.is_some() {
+                return Err(ResumeError::Action(ErrorAction::Proceed));
+            }
             resumed.resume_point.keyless_below =
                 keyless::skip_below(&clusters, &*catalog, &context, &resumed.resume_point, &owned).await?;
             resumed.resume_point.queue_start.fill_method =
@@ -137,7 +150,7 @@ pub fn start(
                 gaps::early_fill(&catalog.applied().catalog, mirror, &context, &resumed.resume_point);
             Ok(resumed)
         };
-        let found = tokio::time::timeout(RESUME_CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
+        let mut found = tokio::time::timeout(RESUME_CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
             let message = format!("cannot read the source and mirror logs within {RESUME_CHECK_TIMEOUT:?}");
             Err(ResumeError::Action(ErrorAction::Retry { message }))
         });
@@ -146,6 +159,14 @@ pub fn start(
         if let Some((mirror_end, source_high_watermark)) = ends {
             stats.record_log_ends(mirror_end, source_high_watermark, clusters.now_ms());
             stats.guarded.store(guarded, Ordering::Relaxed);
+        }
+        if let Some(suspect) = suspect {
+            let reason = "it searches both logs for keys whose tombstones the source may have removed";
+            stats.causes().record_slowness(&reason.into(), clusters.now_ms());
+            let owned = OwnedPartition { mirror: &mirror, partition, assignment_epoch };
+            found = Box::pin(deleted_keys::plan(&pipeline, &*catalog, &context, &owned, &suspect))
+                .await
+                .and(found);
         }
         let message = match found {
             Ok(resumed) => {

@@ -238,7 +238,10 @@ impl AppendQueue {
         // without a timestamp.
         let may_be_filled_twice =
             group.fillers > 0 && (self.start.late_writes.markers != LateMarkers::None || self.start.is_new());
-        may_be_filled_twice || !self.keeps_guard(group.oldest_ms(), now_ms)
+        // Another owner may have put other tombstones at the same offsets, which the broker would take for a copy.
+        may_be_filled_twice
+            || group.path == AppendPath::Tombstones
+            || !self.keeps_guard(group.oldest_ms(), now_ms)
     }
 
     /// Returns true if the broker would deduplicate a second copy of a batch with this timestamp. Appending

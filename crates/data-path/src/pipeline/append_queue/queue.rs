@@ -34,7 +34,7 @@ pub(super) enum PendingItem {
 #[derive(Debug)]
 pub(super) struct BatchGroup {
     pub batches: AdjacentBatches,
-    path: AppendPath,
+    pub path: AppendPath,
     /// The number of filler records in the batches.
     pub fillers: i64,
     /// Set for a padded batch, which is never coalesced. See [`PaddedBatch::oldest_ms`].
@@ -85,7 +85,7 @@ impl PendingItems {
         if let Some(PendingItem::Batches(last)) = self.items.back_mut()
             && last.path == path
             && last.padded_oldest_ms.is_none()
-            && path != AppendPath::Filler
+            && !matches!(path, AppendPath::Filler | AppendPath::Tombstones)
         {
             match last.batches.try_push(batch, self.limits.coalesced_max) {
                 None => {

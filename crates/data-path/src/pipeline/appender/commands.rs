@@ -66,7 +66,7 @@ impl AppendMetrics {
             self.mirror.filled_offsets(self.filler_kind).increment(appended.fillers as u64);
             stats.record_filled(self.filler_kind, appended.fillers as u64);
         }
-        if appended.path != AppendPath::Filler {
+        if !matches!(appended.path, AppendPath::Filler | AppendPath::Tombstones) {
             self.mirror.bytes.increment(appended.bytes as u64);
             self.mirror.records.increment((appended.records - appended.fillers) as u64);
         }

@@ -13,6 +13,7 @@ use super::priority::CatchUp;
 use super::yielding::SourceGrowth;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
+use crate::pipeline::tombstone_guard::TombstoneGuard;
 use crate::status::registry::PartitionStats;
 use crate::throttle::link_pacer::Hurry;
 
@@ -34,6 +35,8 @@ pub struct FetchAssignment {
     /// Set if the source broker would not reject a fetch from a recreated or truncated log.
     pub continuity: Option<Continuity>,
     pub split_options: SplitOptions,
+    /// `None` for a staging topic, whose gaps the source no longer explains. A suspect gap is then only reported.
+    pub tombstone_guard: Option<TombstoneGuard>,
     pub gap_dating: GapTimestamps,
     pub queue_key: QueueKey,
     pub appender: Appender,
@@ -112,6 +115,8 @@ pub enum FetchStopReason {
     ConnectionLost { reason: String },
     /// The partition continues on another connection, to another replica or with smaller fetches.
     Rerouted,
+    /// The next gap may have held a tombstone.
+    MayLackTombstones,
     /// The filler task has queued all of its batches, or the wait for the cleanup policy has ended.
     Filled,
     /// The mirror topic's prefix was trimmed, but the topic still has the temporary cleanup policy.
@@ -128,6 +133,7 @@ impl std::fmt::Display for FetchStopReason {
                 write!(f, "the source's record at offset {offset} is no longer the one that was mirrored")
             }
             Self::Rerouted => f.write_str("the partition continues on another fetch connection"),
+            Self::MayLackTombstones => f.write_str("the next gap may have held a tombstone"),
             Self::Filled => f.write_str("filled"),
             Self::PolicyNotRestored => f.write_str(
                 "the mirror topic's cleanup.policy still includes delete, which was added to trim the \

@@ -11,6 +11,7 @@ use super::share_bytes::next_fetch_bytes_max;
 use super::{FetchAssignment, FetchStopReason};
 use crate::pipeline::appender::AppenderCommand;
 use crate::pipeline::credit::{BrokerCredit, FrameCredit};
+use crate::pipeline::tombstone_guard::Fetched;
 use crate::status::registry::{FetchedRange, LateGap};
 
 /// Splits one partition's fetched data into batches and gaps, and forwards them to the appender.
@@ -25,10 +26,21 @@ pub async fn split_and_forward(
     let from = assignment.next_offset.max(assignment.visible_from);
     let mut split_result =
         split::split_with(&fetched.records, from, fetched.aborted.clone(), assignment.split_options);
-    if let Some(gone) = split_result.first_removed
-        && let Some(after_ms) = gone.after_ms.or(assignment.newest_ms)
-    {
-        stats.record_late_gap(LateGap { offset: gone.from, after_ms, at_ms: now_ms });
+    match (split_result.first_removed, &assignment.tombstone_guard) {
+        (None, _) => {}
+        (Some(_), Some(guard)) => {
+            let (records, aborted) = (&fetched.records, &fetched.aborted[..]);
+            let (options, newest_ms) = (assignment.split_options, assignment.newest_ms);
+            match guard.apply(split_result, &Fetched { records, aborted, from, options, newest_ms }, now_ms) {
+                Some(guarded) => split_result = guarded,
+                None => return Some(FetchStopReason::MayLackTombstones),
+            }
+        }
+        (Some(gone), None) => {
+            if let Some(after_ms) = gone.after_ms.or(assignment.newest_ms) {
+                stats.record_late_gap(LateGap { offset: gone.from, after_ms, at_ms: now_ms });
+            }
+        }
     }
     assignment.newest_ms = split_result.newest_ms.or(assignment.newest_ms);
     split_result.begin_at(assignment.next_offset);

@@ -46,7 +46,9 @@ pub fn attach_credit(
                 gaps += 1;
                 gap_offsets += gap.offsets();
             }
-            Piece::Batch(_, AppendPath::Reencoded) | Piece::Padded(_) => is_reencoded = true,
+            Piece::Batch(_, AppendPath::Reencoded | AppendPath::Tombstones) | Piece::Padded(_) => {
+                is_reencoded = true
+            }
             Piece::Batch(..) => {}
         }
     }
