@@ -11,9 +11,9 @@
 //! - a former source that has kept its log start at a reversal;
 //! - a partition whose offsets could not be read.
 //!
-//! The link's manager runs the task, as it runs the topic config sync. `size_limits` shares its requests.
+//! The link's manager runs the task, as it runs the topic config sync. `held_retention` shares its requests.
 
-pub(crate) mod size_limits;
+pub(crate) mod held_retention;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -289,8 +289,12 @@ async fn trim(
             Ok(()) if log.topic.is_repartition_topic() => {
                 tracing::debug!(%topic, partition, from = log.start, to, "{TASK}: followed a purge");
             }
-            Ok(()) if log.topic.replaced_configs.contains_key(topic::size_limit::KEY) => {
-                tracing::debug!(%topic, partition, from = log.start, to, "trimmed a log that has a size limit");
+            Ok(())
+                if [topic::size_limit::KEY, topic::age_limit::KEY]
+                    .iter()
+                    .any(|key| log.topic.replaced_configs.contains_key(*key)) =>
+            {
+                tracing::debug!(%topic, partition, from = log.start, to, "trimmed a log whose retention is held");
             }
             Ok(()) => {
                 tracing::info!(%topic, partition, from = log.start, to, "{TASK}: trimmed the log to follow the source's log start");

@@ -4,6 +4,7 @@
 //! - `topic_configs`, `group_offsets` and [`acls`] copy topic configs, committed offsets and ACLs.
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
+//! - `undated_records` keeps markers from dating records without a timestamp.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
 //! - [`visibility`] proves that the source's lists of topics and groups are complete.
@@ -37,6 +38,7 @@ pub mod set_up_wait;
 pub(crate) mod side;
 pub mod stop_set;
 pub mod topic_configs;
+pub(crate) mod undated_records;
 pub mod visibility;
 pub mod wait;
 

@@ -40,6 +40,7 @@ mod source_return;
 mod stop_waits;
 mod supervision;
 mod trial;
+mod undated_records;
 mod world;
 
 use std::time::Duration;

@@ -13,8 +13,8 @@ use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
-use data_path::config::topic::size_limit;
 use data_path::config::topic::{self, Changes, DEAD_LETTERS, HELD, Values, held_keys, held_values};
+use data_path::config::topic::{age_limit, size_limit};
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
 use data_path::support::concurrency::together;
@@ -84,7 +84,7 @@ fn kept_defaults(of_brokers: &Values) -> Values {
 }
 
 /// Gives the topic of a deleted mirror, which has `current`, the source's last known values of the held configs, and undoes
-/// a temporary cleanup policy. Returns a sentence for each refusal, and for a size limit above the source's.
+/// a temporary cleanup policy. Returns a sentence for each refusal, and for a retention above the source's.
 ///
 /// # Errors
 /// Returns an error if a request got no response or the gate held it back.
@@ -110,8 +110,9 @@ pub(crate) async fn release_after_deletion(
             remark = release.remark;
         }
     }
+    let unlimited_age = age_limit::remark(link, mirror, &before);
     let altered = alter::apply(destination, &mirror.name, before, changes, Some(gate)).await?;
-    Ok(still_held(&altered).into_iter().chain(remark).collect())
+    Ok(still_held(&altered).into_iter().chain(remark).chain(unlimited_age).collect())
 }
 
 async fn read_kept_defaults(set: &StopSet<'_>) -> Result<Values, Wait> {
@@ -183,7 +184,11 @@ async fn release_held(
     let mut source = kept_defaults.clone();
     source.extend(held_at_source.unwrap_or_else(|| mirror.overridden_source_configs.clone()));
     let source = &source;
-    let limit = set.context.applied_link().and_then(|link| size_limit::held(&link, &mirror));
+    let link = set.context.applied_link();
+    if let Some((link, current)) = link.as_ref().zip(destination.as_ref().ok()) {
+        remarks.extend(age_limit::remark(link, &mirror, &topic::values(current)));
+    }
+    let limit = link.and_then(|link| size_limit::held(&link, &mirror));
     let release = limit.and_then(|limit| {
         let current =
             destination.as_ref().map_or_else(|_| topic::values(&as_created(&mirror)), topic::values);

@@ -35,11 +35,12 @@ use crate::sync::group_offsets;
 use crate::sync::group_offsets::rounds::restored_offsets::OffsetRestore;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
-use crate::sync::log_starts::size_limits::SizeLimits;
+use crate::sync::log_starts::held_retention::HeldRetention;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
 use crate::sync::recovery::RecordWriter;
 use crate::sync::runner::{self, LinkTask};
 use crate::sync::topic_configs;
+use crate::sync::undated_records::UndatedRecordWatch;
 use crate::sync::visibility::{List, ListProbe};
 
 impl LinkContext {
@@ -76,9 +77,10 @@ impl LinkContext {
             self.rounds(|_| DeletedTopics::default()),
             self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
-            self.rounds(|_| SizeLimits::default()),
+            self.rounds(|_| HeldRetention::default()),
             self.rounds(|_| StopFinisher::default()),
             self.rounds(|_| MissedTombstoneWatch),
+            self.rounds(|_| UndatedRecordWatch),
             self.rounds(TransactionalIdRefresher::new),
             self.rounds(|_| EarlyDeletionWatch::default()),
             self.rounds(|_| OperationTask::default()),

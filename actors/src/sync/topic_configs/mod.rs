@@ -18,8 +18,8 @@ pub mod lacking;
 mod outcome;
 mod paused;
 mod read;
+mod retention_hold;
 mod rolls;
-mod size_hold;
 mod stop_policies;
 pub(crate) mod task;
 
@@ -254,15 +254,15 @@ impl ConfigSyncRound<'_> {
             changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &destination_configs));
             self.respect_limits(mirror, &source_configs, &destination_configs, &mut changes).await;
         }
-        let lifted = self.hold_size_limit(mirror, &source_configs, &destination_configs, &mut changes).await;
+        let lifted = self.hold_retention(mirror, &source_configs, &destination_configs, &mut changes).await;
         adjust_for_temporary_policy(mirror, &source_configs, &destination_configs, is_sync, &mut changes);
         let before = topic::values(&destination_configs);
         if changes.is_empty() {
             return Ok(Some(Altered { before, ..Altered::default() }));
         }
         let altered = self.alter(mirror, before, changes).await?;
-        if let Some((limit, altered)) = lifted.zip(altered.as_ref()) {
-            self.follow_size_limit(mirror, limit, altered).await?;
+        if let Some(altered) = &altered {
+            self.follow_refused_holds(mirror, lifted, altered).await?;
         }
         Ok(altered)
     }

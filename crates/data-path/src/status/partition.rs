@@ -141,6 +141,8 @@ pub struct PartitionStats {
     /// The offsets filled since this process started, indexed by [`FillerKind`].
     filled: [AtomicU64; 4],
     late_gap: Mutex<Option<LateGap>>,
+    /// True once this process has forwarded a batch without a timestamp.
+    pub has_undated_records: AtomicBool,
     /// The mirror's log end and the source's leader epoch at which the logs of a paused partition were last compared.
     pub compared_while_paused: Mutex<Option<(i64, i32)>>,
     transactions: Mutex<SourceTransactions>,
@@ -189,6 +191,7 @@ impl Default for PartitionStats {
             appended_bytes: AtomicU64::new(0),
             filled: Default::default(),
             late_gap: Mutex::default(),
+            has_undated_records: AtomicBool::new(false),
             compared_while_paused: Mutex::default(),
             transactions: Mutex::default(),
         }

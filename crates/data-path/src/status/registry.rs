@@ -167,11 +167,21 @@ impl StatusRegistry {
     /// Returns the link's mirror topics for which [`take_late_gaps`](Self::take_late_gaps) would return a
     /// gap.
     pub fn mirrors_with_late_gaps(&self, link: &LinkId) -> Vec<Arc<str>> {
+        self.mirrors_with(link, PartitionStats::has_late_gap)
+    }
+
+    /// Returns the link's mirror topics to which this node has copied records without a timestamp.
+    pub fn mirrors_with_undated_records(&self, link: &LinkId) -> Vec<Arc<str>> {
+        self.mirrors_with(link, |stats| stats.has_undated_records.load(std::sync::atomic::Ordering::Relaxed))
+    }
+
+    fn mirrors_with(&self, link: &LinkId, has: fn(&PartitionStats) -> bool) -> Vec<Arc<str>> {
         let inner = self.inner.lock();
-        let is_late = |stats: &Arc<PartitionStats>| stats.has_late_gap();
-        let late =
-            inner.mirrors.iter().filter(|(mirror, all)| mirror.link == *link && all.values().any(is_late));
-        late.map(|(mirror, _)| mirror.topic.clone()).collect()
+        let found = inner
+            .mirrors
+            .iter()
+            .filter(|(mirror, all)| mirror.link == *link && all.values().any(|stats| has(stats)));
+        found.map(|(mirror, _)| mirror.topic.clone()).collect()
     }
 
     /// Removes and returns, for each partition on this node, the gap that the mirror reached with the longest

@@ -4,12 +4,13 @@
 //! - [`lacking`] finds the source's overrides that a mirror will not have after its stop.
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
-//! - [`size_limit`] decides when Lockstep applies `retention.bytes` in place of the brokers.
+//! - [`size_limit`] and [`age_limit`] decide when Lockstep applies a retention limit in place of the brokers.
 //! - [`overrides`] holds the values that one mirror has in place of its source's.
 //! - [`inherited`] lists the keys that a restored topic leaves to its brokers.
 //! - [`reversal`] decides which values a former source keeps.
 //! - [`foreign`], [`durability`] and [`unwritable`] find the values that put a mirror at risk.
 
+pub mod age_limit;
 pub mod cleaning;
 pub mod durability;
 pub mod foreign;

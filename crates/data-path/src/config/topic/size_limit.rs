@@ -7,7 +7,7 @@
 use catalog::replaced_configs::{ReplacedConfig, ReplacedConfigs};
 use catalog::{Capability, Catalog, Link, MirrorTopic};
 
-use super::{POLICY, Values, is_compacted, overrides, retention};
+use super::{POLICY, Values, is_compacted, is_unlimited, overrides, retention};
 use crate::config::link::GapFill;
 
 pub const KEY: &str = "retention.bytes";
@@ -20,15 +20,24 @@ pub fn bytes(value: &str) -> Option<i64> {
 
 /// Returns the limit that Lockstep applies in place of the brokers.
 pub fn held(link: &Link, mirror: &MirrorTopic) -> Option<i64> {
-    bytes(&mirror.replaced_configs.get(KEY)?.original).filter(|_| follows_source(link, mirror))
+    held_value(link, mirror, KEY)
+}
+
+pub(super) fn held_value(link: &Link, mirror: &MirrorTopic, key: &str) -> Option<i64> {
+    let original = &mirror.replaced_configs.get(key)?.original;
+    bytes(original).filter(|_| !is_unlimited(key, original) && follows_source(link, mirror, key))
 }
 
 /// Returns the limit to hold while the source has these configs.
 pub fn to_hold(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, source: &Values) -> Option<i64> {
     let limit = retention::limit(KEY, source).filter(|limit| *limit < i64::MAX)?;
-    let can_trim = !catalog.capabilities_of(&link.destination_cluster_id).lacks(Capability::DeleteRecords);
-    (can_trim && (is_compacted(source) || may_have_more_bytes(link, mirror)) && follows_source(link, mirror))
+    ((is_compacted(source) || may_have_more_bytes(link, mirror)) && can_hold(catalog, link, mirror, KEY))
         .then_some(limit)
+}
+
+pub(super) fn can_hold(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, key: &str) -> bool {
+    !catalog.capabilities_of(&link.destination_cluster_id).lacks(Capability::DeleteRecords)
+        && follows_source(link, mirror, key)
 }
 
 /// Returns true if the last known configs call for a hold that the config sync has not begun.
@@ -43,14 +52,17 @@ pub fn is_awaited(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool 
 
 /// Returns the entry that the catalog must have before the limit is lifted.
 pub fn entry(limit: i64) -> ReplacedConfigs {
-    let temporary = [UNLIMITED.to_owned()].into();
-    [(KEY.to_owned(), ReplacedConfig { original: limit.to_string(), is_set_on_topic: true, temporary })]
-        .into()
+    entry_of(KEY, &limit.to_string())
 }
 
-fn follows_source(link: &Link, mirror: &MirrorTopic) -> bool {
-    !overrides::has(&mirror.configs, KEY)
-        && settings::topic::synced_topic_configs(&link.configs).contains(KEY)
+pub(super) fn entry_of(key: &str, original: &str) -> ReplacedConfigs {
+    let (original, temporary) = (original.to_owned(), [UNLIMITED.to_owned()].into());
+    [(key.to_owned(), ReplacedConfig { original, is_set_on_topic: true, temporary })].into()
+}
+
+fn follows_source(link: &Link, mirror: &MirrorTopic, key: &str) -> bool {
+    !overrides::has(&mirror.configs, key)
+        && settings::topic::synced_topic_configs(&link.configs).contains(key)
 }
 
 /// An adopted topic may have the markers of an earlier mirror. Nothing records the fillers of `gap.fill=record`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kafka::api::fetch::FetchedPartition;
-use kafka::record::split::{self, Gap, Piece};
+use kafka::record::split::{self, AppendPath, Gap, Piece};
 
 use super::held::attach_credit;
 use super::share_bytes::next_fetch_bytes_max;
@@ -60,6 +60,9 @@ pub async fn split_and_forward(
         split_result.push_gap(Gap::removed(assignment.next_offset, start, -1));
     }
     assignment.gap_dating.apply(&mut split_result.pieces);
+    if split_result.pieces.iter().any(is_undated) {
+        stats.has_undated_records.store(true, Ordering::Relaxed);
+    }
     stats.fetched(&FetchedRange {
         offsets: assignment.next_offset
             ..split_result.pieces.last().map_or(assignment.next_offset, Piece::next_offset),
@@ -73,6 +76,11 @@ pub async fn split_and_forward(
         continuity.on_forwarded(&fetched.records, assignment.next_offset);
     }
     lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
+}
+
+fn is_undated(piece: &Piece) -> bool {
+    !matches!(piece, Piece::Batch(_, AppendPath::Tombstones))
+        && piece.batch().is_some_and(|batch| batch.header.max_timestamp < 0)
 }
 
 /// Sends the pieces, if there are any, to the partition's appender. Returns a stop reason if the appender has

@@ -1,4 +1,4 @@
-//! Applies a held `retention.bytes` in place of the brokers, but never beyond the source's log start (ADR 16).
+//! Applies a held `retention.bytes` or `retention.ms` in place of the brokers, but never beyond the source's log start (ADR 16).
 //!
 //! As with the brokers' retention, no consumer group holds a trim back.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use catalog::{Catalog, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::log_sizes::{self, TIERED};
-use data_path::config::topic::{self, POLICY, Values, size_limit};
+use data_path::config::topic::{self, POLICY, Values, age_limit, size_limit};
 use data_path::status::problem::Problem;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::topics;
@@ -55,12 +55,12 @@ impl Measure {
 }
 
 #[derive(Default)]
-pub struct SizeLimits {
+pub struct HeldRetention {
     measures: BTreeMap<TopicPartition, Measure>,
 }
 
-impl LinkTask for SizeLimits {
-    const NAME: &'static str = "SizeLimits";
+impl LinkTask for HeldRetention {
+    const NAME: &'static str = "HeldRetention";
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
@@ -72,15 +72,14 @@ impl LinkTask for SizeLimits {
         let result = self.apply(context, link, &mut found).await;
         found.extend(result.err());
         for problem in &mut found {
-            problem.detail =
-                format!("retention.bytes cannot be applied, so mirrors grow: {}", problem.detail);
+            problem.detail = format!("the retention cannot be applied, so mirrors grow: {}", problem.detail);
         }
         problems::merge(found)
     }
 }
 
 fn is_held(link: &Link, mirror: &MirrorTopic) -> bool {
-    size_limit::held(link, mirror).is_some()
+    size_limit::held(link, mirror).or_else(|| age_limit::held(link, mirror)).is_some()
 }
 
 fn held_mirrors<'a>(context: &LinkContext, link: &'a Link) -> impl Iterator<Item = &'a Arc<MirrorTopic>> {
@@ -88,7 +87,7 @@ fn held_mirrors<'a>(context: &LinkContext, link: &'a Link) -> impl Iterator<Item
     link.mirrors.values().filter(move |mirror| is_synced_by(link, mirror, node) && is_held(link, mirror))
 }
 
-impl SizeLimits {
+impl HeldRetention {
     async fn apply(
         &mut self,
         context: &LinkContext,
@@ -145,23 +144,23 @@ impl SizeLimits {
         configs: &Values,
         bytes: Option<i64>,
     ) -> Option<i64> {
-        let is_lifted = size_limit::bytes(configs.get(size_limit::KEY)?).is_none();
-        let limit = size_limit::held(link, &log.topic).filter(|_| is_lifted && topic::can_trim(configs))?;
-        match bytes.filter(|_| configs.get(TIERED).is_none_or(|value| value != "true")) {
-            Some(bytes) => {
-                let measure = Measure::renewed(
-                    self.measures.get(&log.mirror).copied(),
-                    log.start,
-                    bytes,
-                    Instant::now(),
-                );
-                self.measures.insert(log.mirror.clone(), measure);
-                log.trim_offset(Some(measure.first_kept(log.end, limit)))
-            }
-            // A topic that was there before the mirror may have a history that its source never had.
-            None if log.source_start <= log.topic.adopted_end(log.mirror.partition as u32) => None,
-            None => log.trim_offset(None),
+        let is_lifted = |key: &str| {
+            topic::can_trim(configs) && configs.get(key).is_some_and(|has| has == size_limit::UNLIMITED)
+        };
+        // A topic that was there before the mirror may have a history that its source never had.
+        let is_past_history = log.source_start > log.topic.adopted_end(log.mirror.partition as u32);
+        // Only the source knows how old a record without a timestamp is.
+        if is_past_history && is_lifted(age_limit::KEY) && age_limit::held(link, &log.topic).is_some() {
+            return log.trim_offset(None);
         }
+        let limit = size_limit::held(link, &log.topic).filter(|_| is_lifted(size_limit::KEY))?;
+        let Some(bytes) = bytes.filter(|_| configs.get(TIERED).is_none_or(|value| value != "true")) else {
+            return log.trim_offset(None).filter(|_| is_past_history);
+        };
+        let measure =
+            Measure::renewed(self.measures.get(&log.mirror).copied(), log.start, bytes, Instant::now());
+        self.measures.insert(log.mirror.clone(), measure);
+        log.trim_offset(Some(measure.first_kept(log.end, limit)))
     }
 }
 
@@ -170,7 +169,7 @@ async fn read_configs(
     logs: &[PartitionOffsets],
 ) -> Result<BTreeMap<String, Values>, Problem> {
     let names = Vec::from_iter(BTreeSet::from_iter(logs.iter().map(|log| &*log.mirror.topic)));
-    let (keys, mut configs) = ([POLICY, size_limit::KEY, TIERED], BTreeMap::new());
+    let (keys, mut configs) = ([POLICY, age_limit::KEY, size_limit::KEY, TIERED], BTreeMap::new());
     for names in names.chunks(TOPICS_PER_REQUEST) {
         let described = topics::topics_configs(context.clusters.group_destination(), names, &keys).await;
         let described =
