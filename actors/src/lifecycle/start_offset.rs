@@ -59,8 +59,8 @@ pub type UnresolvedReason = String;
 pub enum CleanupPolicyMode {
     #[default]
     FromSource,
-    /// The topic temporarily has `compact,delete`, so that its prefix can be trimmed although its source is
-    /// only compacted.
+    /// The topic temporarily has `delete` in its policy, so that its prefix can be trimmed although its source is only
+    /// compacted, or has an empty policy.
     TemporaryDelete,
     /// The topic may have been created with the temporary policy, but its logs start high enough to need no trim.
     Reverted,
@@ -130,7 +130,9 @@ pub(crate) async fn resolve_start_offsets(
     mirror: &MirrorTopic,
 ) -> Result<StartOffsets, UnresolvedReason> {
     let is_earliest = StartOffsetSpec::from_configs(&mirror.configs) == StartOffsetSpec::Earliest;
-    let may_start_with_gap = mirror.existing_topic().is_none() && is_compacted(&mirror.configs);
+    // A log that cannot be trimmed needs its start now, because that decides about the temporary policy.
+    let may_start_with_gap =
+        mirror.existing_topic().is_none() && (is_compacted(&mirror.configs) || !can_trim(&mirror.configs));
     if is_earliest && !may_start_with_gap {
         return Ok(StartOffsets::default());
     }

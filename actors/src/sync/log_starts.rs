@@ -197,9 +197,11 @@ async fn keep_trimmable(
             }
         }
     }
+    // From Kafka 4.2 on, brokers also trim a topic with an empty policy. The refusal of an older one is reported.
+    let allows = |configs: &topic::Values| topic::can_trim(configs) || !topic::is_compacted(configs);
     let can_trim = |log: &PartitionOffsets| match described.get(&*log.mirror.topic) {
-        Some(Ok(configs)) => configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete")),
-        _ => topic::can_trim(&log.topic.configs),
+        Some(Ok(configs)) => allows(&topic::values(configs)),
+        _ => allows(&log.topic.configs),
     };
     behind.into_iter().filter(can_trim).collect()
 }

@@ -41,6 +41,7 @@ pub struct Clusters {
     pub partitions: u32,
     /// The configs that the catalog has for the mirror.
     pub mirror_configs: BTreeMap<String, String>,
+    pub link_configs: BTreeMap<String, String>,
     /// The one-way network delay to the clusters.
     delay: Duration,
     began: Instant,
@@ -115,7 +116,15 @@ impl Clusters {
         let east = cluster("east", brokers, began);
         let west = cluster("west", brokers, began);
         let mirror_configs = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
-        Self { east, west, mirror_configs, partitions: 0, delay: Duration::ZERO, began }
+        Self {
+            east,
+            west,
+            mirror_configs,
+            link_configs: BTreeMap::new(),
+            partitions: 0,
+            delay: Duration::ZERO,
+            began,
+        }
     }
 
     pub fn new(partitions: u32, delay: Duration) -> Self {
@@ -162,7 +171,7 @@ impl Clusters {
             destination: "west".into(),
             source: Some("east".into()),
             source_cluster_id: "east".into(),
-            configs: BTreeMap::new(),
+            configs: self.link_configs.clone(),
         };
         let id = self.east.with(|state| *state.topic(TOPIC).expect("a topic").id.as_bytes());
         let new = NewMirror {

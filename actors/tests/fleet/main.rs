@@ -7,6 +7,7 @@ mod clusters;
 mod cuts;
 mod distance;
 mod empty_logs;
+mod empty_policy;
 mod fake_consensus;
 mod first_copies;
 mod foreign_configs;

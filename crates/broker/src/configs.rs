@@ -206,6 +206,8 @@ fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
         }
         Kind::Long if number().is_none() => wrong("Not a number of type LONG"),
         Kind::Double if value.trim().parse::<f64>().is_err() => wrong("Not a number of type DOUBLE"),
+        // An empty policy neither deletes nor compacts.
+        _ if definition.name == "cleanup.policy" && value.is_empty() => Ok(()),
         _ => match allowed(definition.name) {
             Some(words) if !value.split(',').all(|word| words.contains(&word.trim())) => {
                 wrong(&format!("String must be one of: {}", words.join(", ")))

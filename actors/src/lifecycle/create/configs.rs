@@ -141,8 +141,8 @@ pub(super) async fn change(context: &LinkContext, set_up: &mut SetUp) -> Result<
     let destination = context.clusters.destination();
     let before = topic::values(&topics::topic_configs(destination, &mirror.name).await?);
     if readings.policy_mode == start_offset::CleanupPolicyMode::TemporaryDelete {
-        let temporary =
-            temporary_cleanup_policy::CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let temporary = temporary_cleanup_policy::configs_of(mirror)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
         readings.required_configs.extend(temporary);
     }
     // The source's minimum applies only as far as the topic's replicas allow.

@@ -390,7 +390,7 @@ fn adjust_for_temporary_policy(
 ) {
     let deletes = source_configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete"));
     if is_sync && !deletes && temporary_cleanup_policy::needs_delete(mirror) {
-        for (key, value) in temporary_cleanup_policy::CONFIGS {
+        for (key, value) in temporary_cleanup_policy::configs_of(mirror) {
             match destination_configs.get(key).is_some_and(|config| same(key, &config.value, value)) {
                 true => drop(changes.remove(key)),
                 false => drop(changes.insert(key.to_owned(), Some(value.to_owned()))),

@@ -57,7 +57,9 @@ impl Handler for DeleteRecords {
 /// Deletes the records below `offset` and returns the resulting log start offset.
 fn delete(state: &mut State, broker: i32, topic: &str, index: i32, offset: i64) -> Result<i64, Code> {
     state.leader_partition(broker, topic, index, -1)?;
-    let deletes = state.topic(topic).is_some_and(|topic| topic.configs.retention().is_some());
+    let deletes = state
+        .topic(topic)
+        .is_some_and(|topic| topic.configs.retention().is_some() || !topic.configs.is_compacted());
     if !deletes {
         return Err(Code::PolicyViolation);
     }

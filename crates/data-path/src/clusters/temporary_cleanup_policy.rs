@@ -9,6 +9,8 @@
 //! The topic has unlimited retention in the meantime, so nothing else is deleted. One config change restores
 //! both the policy and the retention, so no broker ever applies a retention limit that the topic should
 //! ignore.
+//!
+//! A topic with an empty policy is treated alike, because brokers before Kafka 4.2 cannot trim it either.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +28,15 @@ const UNLIMITED: &str = "-1";
 pub const CONFIGS: [(&str, &str); 3] =
     [(POLICY, "compact,delete"), (RETENTIONS[0], UNLIMITED), (RETENTIONS[1], UNLIMITED)];
 
+/// Returns the mirror's temporary configs. A topic with an empty policy gains only `delete`.
+pub fn configs_of(mirror: &MirrorTopic) -> [(&'static str, &'static str); 3] {
+    let mut configs = CONFIGS;
+    if mirror.configs.get(POLICY).is_some_and(|policy| policy.trim().is_empty()) {
+        configs[0].1 = "delete";
+    }
+    configs
+}
+
 /// Returns true if a new mirror of a topic that is only compacted should use the temporary policy, given the
 /// first offset of each partition.
 pub fn should_use(catalog: &Catalog, link: &LinkId, mut first_offsets: impl Iterator<Item = i64>) -> bool {
@@ -37,7 +48,7 @@ pub fn should_use(catalog: &Catalog, link: &LinkId, mut first_offsets: impl Iter
 /// Returns a copy of the mirror with the temporary configs, for creating its topic.
 pub fn with_temporary_configs(mirror: &MirrorTopic) -> MirrorTopic {
     let mut temporary = mirror.clone();
-    temporary.configs.extend(CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    temporary.configs.extend(configs_of(mirror).map(|(key, value)| (key.to_owned(), value.to_owned())));
     temporary
 }
 
@@ -58,7 +69,7 @@ pub fn is_in_effect(mirror: &MirrorTopic, destination_configs: &BTreeMap<String,
     let has = |(key, value): &(&str, &str)| {
         destination_configs.get(*key).is_some_and(|found| found.value == *value)
     };
-    mirror.partitions.iter().any(|partition| partition.prefix.is_some()) && CONFIGS.iter().all(has)
+    mirror.partitions.iter().any(|partition| partition.prefix.is_some()) && configs_of(mirror).iter().all(has)
 }
 
 /// Returns the retention to restore together with the policy: the values that the mirror was created with, or
