@@ -465,7 +465,9 @@ impl PartitionContents {
             }
             let offset = batch.base_offset;
             let records = batch.read_records().ok_or_else(|| format!("no records at offset {offset}"))?;
-            let shown = records.iter().filter(|record| record.offset >= self.start && !record.is_filler);
+            let shown = records
+                .iter()
+                .filter(|record| record.offset >= self.start && !record.is_filler && !record.is_substitute);
             self.records.extend(shown.map(|record| (record.offset, record.content_hash)));
         }
         Ok(next)

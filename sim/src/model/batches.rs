@@ -13,6 +13,9 @@ use crate::env::disk::Fnv;
 /// The header key that marks a filler record (`gap.fill`). On a compacted topic, it is the record key.
 const FILLER: &[u8] = b"__lockstep.filler";
 
+/// The header key of a tombstone that stands for one which the source has removed.
+const SUBSTITUTE: &[u8] = b"__lockstep.deleted";
+
 /// The key of a filler that precedes no record in its batch (`gap.fill=cleaner`).
 pub const HOLE_KEY: &[u8] = b"__lockstep.hole";
 const DELETE_HORIZON: i16 = 0x40;
@@ -156,7 +159,7 @@ impl StoredBatch {
             let mut hash = Fnv::default();
             hash.add(&timestamp_ms.to_le_bytes());
             hash.add(record);
-            let (key, is_tombstone, has_filler_header) = key_and_headers(record)?;
+            let (key, is_tombstone, [has_filler_header, is_substitute]) = key_and_headers(record)?;
             let is_filler = has_filler_header || key.is_some_and(|key| key == FILLER);
             let key = key.map(<[u8]>::to_vec);
             records.push(StoredRecord {
@@ -165,6 +168,7 @@ impl StoredBatch {
                 key,
                 is_tombstone,
                 is_filler,
+                is_substitute,
             });
         }
         rest.is_empty().then_some(records)
@@ -181,19 +185,23 @@ pub struct StoredRecord {
     pub is_tombstone: bool,
     /// The record is marked as a filler, which only occupies an offset.
     pub is_filler: bool,
+    /// The record is marked as the substitute for a removed tombstone.
+    pub is_substitute: bool,
 }
 
 /// Parses a record after its offset delta. Returns the key, whether the value is null, and whether a header marks the
-/// record as a filler.
-fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, bool)> {
+/// record as a filler or as a substitute.
+fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, [bool; 2])> {
     let key = nullable(&mut rest)?;
     let is_tombstone = nullable(&mut rest)?.is_none();
-    let mut is_filler = false;
+    let (mut is_filler, mut is_substitute) = (false, false);
     for _ in 0..varint(&mut rest)? {
-        is_filler |= nullable(&mut rest)? == Some(FILLER);
+        let name = nullable(&mut rest)?;
+        is_filler |= name == Some(FILLER);
+        is_substitute |= name == Some(SUBSTITUTE);
         nullable(&mut rest)?;
     }
-    rest.is_empty().then_some((key, is_tombstone, is_filler))
+    rest.is_empty().then_some((key, is_tombstone, [is_filler, is_substitute]))
 }
 
 /// Reads length-prefixed bytes. Returns `Some(None)` for null.

@@ -226,6 +226,24 @@ impl PartitionHistory {
         self.gaps.contains(&offset) || self.compacted.contains(&offset)
     }
 
+    /// Returns true if the source has removed a tombstone of `key`, and every record of it below `offset`. An unclean
+    /// election can also leave a key without a record.
+    pub fn has_deleted(&self, key: &[u8], offset: i64) -> bool {
+        let batches = self.batches.values().flatten().filter(|batch| !batch.is_control());
+        let mut records: Vec<_> = batches.filter_map(StoredBatch::read_records).flatten().collect();
+        records.retain(|record| {
+            record.key.as_deref() == Some(key) && self.is_committed(record.offset, record.content_hash)
+        });
+        let is_removed = |at: i64| self.compacted.contains(&at) || at < self.highest_start();
+        let is_lost = |at: i64| self.has_lost_before(at + 1);
+        records
+            .iter()
+            .all(|record| record.offset >= offset || is_removed(record.offset) || is_lost(record.offset))
+            && records
+                .iter()
+                .any(|record| (record.is_tombstone && is_removed(record.offset)) || is_lost(record.offset))
+    }
+
     /// Returns true if the topic is or was a compacted one. Its log can start with a hole before any compaction.
     pub fn is_compacted(&self) -> bool {
         self.has_had_compact_policy || self.compactions > 0

@@ -47,7 +47,8 @@ pub fn keys(cluster: &broker::State, topic: &str, partition: i32, from: i64) -> 
     let stored = batches.filter_map(|batch| Some(StoredBatch::read(&batch.bytes)?.0));
     let records =
         stored.filter(|batch| !batch.is_control()).filter_map(|batch| batch.read_records()).flatten();
-    let visible = records.filter(|record| offsets.contains(&record.offset) && !record.is_filler);
+    let visible = records
+        .filter(|record| offsets.contains(&record.offset) && !record.is_filler && !record.is_substitute);
     visible.filter_map(|record| Some((record.offset, record.key?))).collect()
 }
 

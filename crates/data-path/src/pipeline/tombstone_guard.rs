@@ -134,8 +134,8 @@ fn first_gap_beyond(fetched: &Fetched<'_>, offset: i64) -> Option<RemovedOffsets
 
 #[cfg(test)]
 mod tests {
-    use kafka::record::filler::filler_batch;
     use kafka::record::tombstones::Tombstone;
+    use test_client::batch::{BatchIdentity, Record};
 
     use super::*;
 
@@ -149,7 +149,12 @@ mod tests {
 
     /// Returns the ends of the pieces, for a log with old records at the offsets 10, 11, 20 and 21.
     fn forwarded(guard: &TombstoneGuard, from: i64, now_ms: i64) -> Option<Vec<i64>> {
-        let records: Bytes = [10, 20].map(|offset| filler_batch(offset, 2, true).bytes).concat().into();
+        let stored = |offset: i64| {
+            let batch =
+                test_client::batch::write(&[Record::new(0, "a"), Record::new(0, "b")], BatchIdentity::NONE);
+            [&offset.to_be_bytes(), &batch[8..]].concat()
+        };
+        let records: Bytes = [10, 20].map(stored).concat().into();
         let fetched = Fetched {
             records: &records,
             aborted: &[],

@@ -14,6 +14,8 @@
 //!
 //! With `gap.fill=cleaner`, a gap holds filler records, which may share a batch with records.
 //!
+//! With any method, a gap may hold the substitute for a removed tombstone, if the source has deleted that key.
+//!
 //! A mirror that follows its source's log start deletes no more than the source did, and nothing that a
 //! destination group has yet to read.
 
@@ -78,7 +80,16 @@ impl InOrderCopy {
         let records = records.ok_or(format!("no plain batch at offset {}", stored.base_offset))?;
         self.has_record |= stored.next_offset() > mirror_log.empty_to();
         let copied = records.into_iter().filter(|record| record.offset >= mirror_log.skipped_to);
-        for StoredRecord { offset, content_hash: record, is_filler, .. } in copied {
+        for StoredRecord { offset, content_hash: record, is_filler, is_substitute, is_tombstone, key } in
+            copied
+        {
+            if is_substitute {
+                mirror_log.check_gap(offset..offset + 1, BatchContent::Records)?;
+                if !is_tombstone || !key.is_some_and(|key| mirror_log.source.has_deleted(&key, offset)) {
+                    return Err(format!("offset {offset} deletes a key that the source has not deleted"));
+                }
+                continue;
+            }
             if is_filler && mirror_log.fill_method.uses_cleaner() {
                 mirror_log.check_gap(offset..offset + 1, BatchContent::Fillers)?;
                 continue;

@@ -1,8 +1,8 @@
 //! DP-2: no record appears more often in a mirror than in its source, despite crashes, hangs and stale
 //! owners. The source itself can hold duplicates from a non-idempotent producer.
 //!
-//! The check counts records by content and ignores offsets, so it is independent of DP-1. Aborted records and
-//! fillers do not count. A record that is aborted and then written again counts once.
+//! The check counts records by content and ignores offsets, so it is independent of DP-1. Aborted records, fillers
+//! and substitutes for tombstones do not count. A record that is aborted and then written again counts once.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,9 @@ impl LogCheck for NoDuplicates {
             new.batches.iter().filter(|stored| BatchContent::classify(stored) == BatchContent::Records)
         {
             let records = stored.read_records().into_iter().flatten();
-            let records =
-                records.filter(|record| !record.is_filler && record.offset >= mirror_log.skipped_to);
+            let records = records.filter(|record| {
+                !record.is_filler && !record.is_substitute && record.offset >= mirror_log.skipped_to
+            });
             for (offset, record) in records.map(|record| (record.offset, record.content_hash)) {
                 let count = self.0.entry(record).or_default();
                 *count += 1;

@@ -8,6 +8,7 @@
 //!   batch is copied whole and then trimmed.
 //! - The part of a compacted batch between two holes.
 //! - A gap filler, where DP-1 allows one.
+//! - Tombstones at offsets that the source has emptied, whose keys DP-1 checks.
 //! - With `gap.fill=cleaner`, unchanged records of one leader epoch with the fillers before them.
 //!
 //! A committed batch loses its transactional flag, because `read_committed` consumers of the mirror would
@@ -16,7 +17,7 @@
 
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog};
-use crate::model::batches::StoredBatch;
+use crate::model::batches::{StoredBatch, StoredRecord};
 
 #[derive(Default)]
 pub struct BytesUntouched {
@@ -54,6 +55,14 @@ fn check_matches_source(
         return Ok(());
     }
     if mirror_log.fill_method.uses_cleaner() && is_padded_copy(mirror_log, stored) {
+        return Ok(());
+    }
+    let are_tombstones =
+        |records: Vec<StoredRecord>| records.iter().all(|record| record.is_tombstone && !record.is_filler);
+    if holds == BatchContent::Records
+        && mirror_log.are_gaps(offset..stored.next_offset())
+        && stored.read_records().is_some_and(are_tombstones)
+    {
         return Ok(());
     }
     let candidates = mirror_log.source.batches_at(offset);

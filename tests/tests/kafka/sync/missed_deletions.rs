@@ -79,7 +79,7 @@ fn miss_tombstones(scenario: &Scenario, version: &str, parent: &Path) -> Result<
     fixture.node.restart()?;
     let mut last = String::new();
     let is_verified = poll_until(CLEANED_LIMIT, PULSE_EVERY, || {
-        write_all(&format!("key-{}", now_ms()), Some("tick")).ok()?;
+        write_key(&bootstrap, topics[0], 0, &format!("key-{}", now_ms()), Some("tick")).ok()?;
         let verified = fixture.node.cli(&["verify", topics[0], "--link", LINK, "--all"]);
         verified.map_err(|error| last = format!("{error:#}")).ok()
     });
