@@ -72,6 +72,8 @@ fn outgrow(fixture: &mut LinkFixture) -> Result<()> {
 
 fn follow_the_source(fixture: &mut LinkFixture) -> Result<()> {
     let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
+    // The cleaner would merge the new segments into the first, which retention then never reaches.
+    set_topic_config(&east, TOPIC, "cleanup.policy", "delete")?;
     let mut keys = 0..;
     let has_followed = || {
         write_key(&east, TOPIC, 0, &format!("large-{}", keys.next()?), Some(&"v".repeat(8_000))).ok()?;
