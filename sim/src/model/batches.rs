@@ -159,7 +159,7 @@ impl StoredBatch {
             let mut hash = Fnv::default();
             hash.add(&timestamp_ms.to_le_bytes());
             hash.add(record);
-            let (key, is_tombstone, [has_filler_header, is_substitute]) = key_and_headers(record)?;
+            let (key, [is_tombstone, has_filler_header, is_substitute]) = key_and_headers(record)?;
             let is_filler = has_filler_header || key.is_some_and(|key| key == FILLER);
             let key = key.map(<[u8]>::to_vec);
             records.push(StoredRecord {
@@ -191,7 +191,7 @@ pub struct StoredRecord {
 
 /// Parses a record after its offset delta. Returns the key, whether the value is null, and whether a header marks the
 /// record as a filler or as a substitute.
-fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, [bool; 2])> {
+fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, [bool; 3])> {
     let key = nullable(&mut rest)?;
     let is_tombstone = nullable(&mut rest)?.is_none();
     let (mut is_filler, mut is_substitute) = (false, false);
@@ -201,7 +201,7 @@ fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, [bool; 2])> 
         is_substitute |= name == Some(SUBSTITUTE);
         nullable(&mut rest)?;
     }
-    rest.is_empty().then_some((key, is_tombstone, [is_filler, is_substitute]))
+    rest.is_empty().then_some((key, [is_tombstone, is_filler, is_substitute]))
 }
 
 /// Reads length-prefixed bytes. Returns `Some(None)` for null.

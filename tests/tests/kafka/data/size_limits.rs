@@ -94,6 +94,6 @@ fn verify_compares_sizes(fixture: &mut LinkFixture) -> Result<()> {
     delete_records(&fixture.west.bootstrap(), topic, &[(0, 10)])?;
     let failure = fixture.node.cli(&["verify", topic, "--link", LINK, "--all"]).err();
     let failure = format!("{:#}", failure.context("verify has accepted the loss")?);
-    ensure!(failure.contains("Incomplete") && !failure.contains("was not checked"), "{failure}");
+    ensure!(failure.contains("the copy is incomplete") && !failure.contains("was not checked"), "{failure}");
     Ok(())
 }
