@@ -1,8 +1,8 @@
 //! CT-7: an incomplete listing from the source never causes a deletion at the destination.
 //!
 //! An ACL that the source has had all along stays at the destination. The exception is an ACL that allows
-//! writes to a mirror topic, which is not created until the mirror stops. A topic is deleted only at the
-//! operator's request, and a committed offset only with its topic. A staging topic stays while a mirror reads it.
+//! writes to a mirror topic, which is not created until the mirror stops, and a pattern that gives way to a grant on
+//! each mirror. A topic is deleted only at the operator's request, and a committed offset only with its topic. A staging topic stays while a mirror reads it.
 //! `ct7_copies` has the exceptions for the copies of deleted topics.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use std::time::Duration;
 use broker::{Acl, State};
 use catalog::MirrorStatus;
 use catalog::cuts::STAGING_PREFIX;
+use catalog::ownership::{POSITIONS_SUFFIX, RECORD_PREFIX};
 use consensus::Applied;
 use data_path::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 
@@ -21,7 +22,7 @@ use crate::env::clusters::DESTINATION;
 use crate::model::expected_failures::Excuse;
 use crate::model::intent::Intent;
 use crate::model::source_history::TopicPartition;
-use crate::workload::acl_admin::{allows_write_to, is_group_acl};
+use crate::workload::acl_admin::{LITERAL, allows_write_to, is_group_acl, matches_topic};
 
 /// The time within which requests that were in flight when a topic became a mirror have arrived.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
@@ -88,7 +89,16 @@ impl KeepsAcls {
         }
         let before = std::mem::replace(&mut self.at_destination, destination.clone());
         let opened = |acl: &Acl| self.mirrors.iter().any(|mirror| allows_write_to(acl, mirror));
-        let is_wrong = |acl: &&Acl| source.contains(*acl) && !self.revoked.contains(*acl) && !opened(acl);
+        // A pattern that would open one of the destination's own topics gives way to a grant on each mirror.
+        let is_narrowed = |acl: &Acl| {
+            let literal =
+                |mirror: &String| Acl { pattern_type: LITERAL, resource_name: mirror.clone(), ..acl.clone() };
+            let mut covered = self.mirrored.keys().filter(|mirror| matches_topic(acl, mirror)).peekable();
+            covered.peek().is_some() && covered.all(|mirror| destination.contains(&literal(mirror)))
+        };
+        let is_wrong = |acl: &&Acl| {
+            source.contains(*acl) && !self.revoked.contains(*acl) && !opened(acl) && !is_narrowed(acl)
+        };
         if let Some(acl) = before.difference(destination).find(is_wrong) {
             return Err(format!("{acl:?} was deleted, and the source has had it all along"));
         }
@@ -112,6 +122,8 @@ pub struct KeepsTopics {
     /// The staging topics that mirrors read.
     staging: BTreeSet<String>,
     copies: Copies,
+    /// The recovery topics by the name of their links, with which they go.
+    records: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Invariant for KeepsTopics {
@@ -131,6 +143,10 @@ impl Invariant for KeepsTopics {
                     applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name)
                 {
                     self.copies.record_link(link);
+                    self.records
+                        .entry(link.name.to_string())
+                        .or_default()
+                        .insert(format!("{RECORD_PREFIX}{}", link.id.0));
                     for mirror in link.mirrors.values() {
                         if mirror.is_reverting && mirror.existing_topic().is_none() {
                             self.deleted.insert(mirror.name.to_string());
@@ -138,6 +154,11 @@ impl Invariant for KeepsTopics {
                     }
                 }
                 self.topics.retain(|topic| must_stay(topic, &self.staging));
+            }
+            Observation::Submitting(Intent::DeleteLink(link)) => {
+                for record in self.records.get(&*link.name).into_iter().flatten() {
+                    self.deleted.extend([format!("{record}{POSITIONS_SUFFIX}"), record.clone()]);
+                }
             }
             Observation::Submitting(Intent::DeleteMirror { mirror, with_topic: true }) => {
                 self.deleted.insert(mirror.topic.clone());
