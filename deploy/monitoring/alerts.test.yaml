@@ -701,3 +701,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockstepLinkUnhealthy"}', value: 1}
           - {labels: '{alertname="LockstepSyncErrors",task="TopicConfigsSync"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_deletion_deadline_timestamp_seconds{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: _x10 86400x5
+      - series: lockstep_deletion_deadline_timestamp_seconds{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: _x10 86400x5
+    alert_rule_test:
+      - {alertname: LockstepDeletionDelayed, eval_time: 9m}
+      - alertname: LockstepDeletionDelayed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west}
+            exp_annotations:
+              summary: >-
+                The source of link east-west has deleted records of 1 topics, which the standby still
+                has. 'lockstep link rescue east-west' lists them.
+              runbook_url: docs/operations/runbook.md#lockstepdeletiondelayed

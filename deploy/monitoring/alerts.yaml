@@ -162,6 +162,20 @@ groups:
           summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} has failed and needs a person.
           runbook_url: docs/operations/runbook.md#lockstepmirrorfailed
 
+      # One alert stands for all topics of a link, because a broker's default changes them all at once.
+      - alert: LockstepDeletionDelayed
+        expr: |
+          count by (job, link, cluster) (
+            max by (job, link, cluster, topic) (lockstep_deletion_deadline_timestamp_seconds)
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The source of link {{ $labels.link }} has deleted records of {{ $value }} topics, which the standby still
+            has. 'lockstep link rescue {{ $labels.link }}' lists them.
+          runbook_url: docs/operations/runbook.md#lockstepdeletiondelayed
+
       - alert: LockstepMirrorStalled
         expr: |
           max by (job, link, cluster, topic) (lockstep_mirror_topic_health{health=~"STALLED|PARKED"}) == 1

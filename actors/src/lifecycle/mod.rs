@@ -9,6 +9,7 @@ mod empty_logs;
 pub mod link_operation;
 pub(crate) mod open_mirrors;
 pub mod preflight;
+pub mod rescue;
 pub mod start_offset;
 pub(crate) mod stop;
 pub(crate) mod transactional_id_refresh;

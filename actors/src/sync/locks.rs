@@ -6,6 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use data_path::support::partition_locks::PartitionLocks;
+use kafka::api::fetch::TopicPartition;
+use offset_rules::history::Snapshot;
 use offset_rules::ledger::Ledger;
 use offset_rules::repeats::Repeats;
 use offset_rules::share_records::ShareRecords;
@@ -43,6 +45,10 @@ pub struct SyncLocks {
     /// What the share groups would repeat, by the last pass over each mirror.
     pub(crate) share_repeats: Mutex<Repeats>,
     pub(crate) share_records: Mutex<ShareRecords>,
+    /// The source's positions at the last round of the offset sync that has listed all groups.
+    pub(crate) source_positions: Mutex<Option<Arc<Snapshot>>>,
+    /// The offset up to which each mirror partition may follow its source's log start without a delay.
+    pub(crate) cleared_starts: Mutex<BTreeMap<TopicPartition, i64>>,
 }
 
 impl SyncLocks {
@@ -62,6 +68,8 @@ impl SyncLocks {
             share_group_remark: Mutex::default(),
             share_repeats: Mutex::default(),
             share_records: Mutex::default(),
+            source_positions: Mutex::default(),
+            cleared_starts: Mutex::default(),
         })
     }
 

@@ -2,9 +2,9 @@
 //! retention or DeleteRecords has advanced the source's. With `repartition.purge.sync.enable` alone, it does so
 //! only for the repartition topics of Kafka Streams.
 //!
-//! The task is off by default, and a mirror then keeps records for as long as its own retention allows. The
-//! task never trims:
+//! By default, only `purge_watch` trims the other topics. This task never trims:
 //!
+//! - what that watch has not examined yet, or delays;
 //! - records that a consumer group at the destination has not consumed yet;
 //! - a partition whose source deleted records before they were mirrored;
 //! - a partition that has failed or is not being mirrored at the moment;
@@ -14,6 +14,8 @@
 //! The link's manager runs the task, as it runs the topic config sync. `held_retention` shares its requests.
 
 pub(crate) mod held_retention;
+pub(crate) mod purge_watch;
+mod purges;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -206,8 +208,8 @@ async fn keep_trimmable(
     behind.into_iter().filter(can_trim).collect()
 }
 
-/// Reads the source's log start and the mirror's log start and high watermark of each partition. A
-/// partition that cannot be read is omitted.
+/// Reads the source's log start, as far as it may be followed now, and the mirror's log start and high watermark of each
+/// partition. A partition that cannot be read is omitted.
 async fn read_offsets(
     context: &LinkContext,
     mirrors: &[&Arc<MirrorTopic>],
@@ -246,9 +248,15 @@ async fn read_offsets(
     };
     let known_starts = known(Side::Source, source_starts);
     let (starts, ends) = (known(Side::Destination, starts), known(Side::Destination, ends));
+    let link = context.applied_link();
     let log = |(source, mirror, topic): (TopicPartition, TopicPartition, Arc<MirrorTopic>)| {
         let (source_start, start, end) =
             (*known_starts.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
+        let is_watched = link.as_ref().is_none_or(|link| purge_watch::is_watched(link, &topic));
+        let cleared = context.locks.cleared_starts.lock().get(&mirror).copied().unwrap_or(0);
+        // A source that has deleted unmirrored records still keeps the partition from every trim.
+        let source_start =
+            if is_watched && source_start <= end { source_start.min(cleared) } else { source_start };
         Some(PartitionOffsets { topic, mirror, source_start, start, end })
     };
     wanted.into_iter().filter_map(log).collect()
@@ -321,6 +329,7 @@ fn may_trim(mirror: &MirrorTopic, partition: u32) -> bool {
 }
 
 /// The offsets of one mirror partition, and the log start of its source.
+#[derive(Clone)]
 struct PartitionOffsets {
     topic: Arc<MirrorTopic>,
     mirror: TopicPartition,

@@ -13,6 +13,7 @@ use crate::world::TestFleet;
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn the_risk_is_recorded_before_the_reset_and_a_new_owner_knows_the_former_values() {
     let world = TestFleet::start(2, 1).await;
+    world.turn_delay_off();
     tokio::time::sleep(20 * SECOND).await;
     let risk_at_each_change = Arc::new(Mutex::new(Vec::new()));
     let (seen, consensus) = (risk_at_each_change.clone(), world.consensus.clone());

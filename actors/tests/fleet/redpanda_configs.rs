@@ -19,6 +19,7 @@ fn mirror_config(world: &TestFleet, key: &str) -> String {
 }
 
 fn compact_source(world: &TestFleet) {
+    world.turn_delay_off();
     world
         .east
         .with(|state| state.configure_topic(TOPIC, "cleanup.policy", "compact"))

@@ -62,6 +62,7 @@ async fn a_config_sync_that_keeps_panicking_is_in_error_and_syncs_after_a_restar
     let counters = Counters::default();
     let _recorder = metrics::set_default_local_recorder(&counters);
     let world = TestFleet::caught_up().await;
+    world.turn_delay_off();
     world.consensus.panics.inject(TASK, InjectionPoint::WatchCatalog, ALWAYS);
     world.until("the first panic", 10 * SECOND, || world.task_error(TASK).is_some()).await;
     world.east.with(|state| state.configure_topic(TOPIC, "retention.ms", "777777777")).expect("valid");

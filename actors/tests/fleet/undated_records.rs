@@ -28,6 +28,7 @@ async fn start(is_dated: bool) -> TestFleet {
     (0..4).for_each(|_| write(&clusters, is_dated));
     clusters.east.with(|state| state.partition_mut(TOPIC, 0).expect("a partition").log.raise_start(3));
     let world = start_mirror(clusters).await;
+    world.turn_delay_off();
     world.until("the copy", 60 * SECOND, || world.is_caught_up()).await;
     configure(&world.east, &[("cleanup.policy", "delete"), (KEY, "200000"), ("segment.ms", "20000")]);
     world

@@ -115,6 +115,14 @@ impl TestFleet {
         tokio::spawn(engine.member().clone().run());
     }
 
+    pub fn turn_delay_off(&self) {
+        let expected = self.consensus.catalog().links[&mirror().link].own_configs();
+        let mut configs = expected.clone();
+        configs.insert(catalog::Link::DELETION_DELAY_KEY.into(), "0".into());
+        let alter = Action::AlterLinkConfigs { link: mirror().link, expected, configs };
+        self.consensus.apply(alter).expect("accepted");
+    }
+
     pub fn assignment(&self, partition: u32) -> Assignment {
         let mirror = self.consensus.catalog().mirror(&mirror()).expect("a mirror").clone();
         mirror.partitions[partition as usize].assignment.clone().expect("an owner")

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::homes::{OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic, WayBack};
-use catalog::ownership::RECORD_PREFIX;
-use catalog::{Action, Catalog, Link, LinkId, PersistentMap};
+use catalog::ownership::recorded_link;
+use catalog::{Action, Catalog, Link, PersistentMap};
 use kafka::api::acls::{Acl, Permission};
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
@@ -151,8 +151,8 @@ impl Reading {
     }
 
     fn has_other_fleet(&self, catalog: &Catalog) -> bool {
-        let mut recorded_links = self.topics.keys().filter_map(|topic| topic.strip_prefix(RECORD_PREFIX));
-        recorded_links.any(|id| !catalog.links.contains_key(&LinkId(id.into())))
+        let mut recorded_links = self.topics.keys().filter_map(|topic| recorded_link(topic));
+        recorded_links.any(|id| !catalog.links.contains_key(&id))
     }
 }
 

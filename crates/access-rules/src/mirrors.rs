@@ -90,6 +90,13 @@ impl DestinationMirrors {
                 false => drop(all.stopped.remove(&mirror.name)),
             }
         }
+        // The source is being restored from these copies, so they get no write grant.
+        for rescuing in links() {
+            let topics = rescuing.running_rescue().into_iter().flat_map(|rescue| rescue.running_topics());
+            all.mirrored.extend(
+                topics.map(|(name, _)| name.clone()).filter(|name| rescuing.kept_copies.contains_key(name)),
+            );
+        }
         if link.guests.are_unlisted
             || catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty())
         {

@@ -32,6 +32,7 @@ mod protection;
 mod recovery;
 mod relays;
 mod replay;
+mod rescue;
 mod schemas;
 mod secret_keys;
 mod selection;
@@ -95,6 +96,7 @@ pub use replay::{
     DigestRecords, ExportedRecord, RecordDigest, RecordDigests, ReplayCounts, ReplayLimits, ReplayRecords,
     ReplayedRecords,
 };
+pub use rescue::{RescueLink, RescueRow, RescuedGroupRow, RescuedTopicRow};
 pub use schemas::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSyncState};
 pub use secret_keys::SecretKeyRow;
 pub use selection::Selection;
@@ -254,6 +256,12 @@ pub struct LinkRow {
     /// True if an operation on the whole link has ended auto-create, whatever the link's configs say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub auto_create_ended: bool,
+    /// How long the mirrors keep what the source deletes early. It is absent until every node knows the delay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_delay_ms: Option<i64>,
+    /// The state of the link's running or latest rescue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rescue_state: Option<OperationState>,
     /// True if links with prefixes lead both ways between the link's clusters, directly or around a ring. Clients then
     /// write in both, an outage needs no failover, and the way back from a stop is a revert.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -44,6 +44,7 @@ kinds! {
     SourceTopicMissing = "SOURCE_TOPIC_MISSING",
     SourceTopicDeleted = "SOURCE_TOPIC_DELETED",
     SourceTopicRecreated = "SOURCE_TOPIC_RECREATED",
+    DeletionDelayed = "DELETION_DELAYED",
     PossibleSuccessor = "POSSIBLE_SUCCESSOR",
     Paused = "PAUSED",
     AutoCreatePaused = "AUTO_CREATE_PAUSED",

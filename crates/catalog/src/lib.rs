@@ -37,11 +37,11 @@ pub use model::{
     ProducerIdentity, TopicId, WatermarkSample,
 };
 pub use model::{
-    abandoned, access, acls, adoption, audit, capabilities, cuts, defaults, deleted_topics, events, failback,
-    fill, fillers, fleet, following, guests, hiding, history_skip, homes, latest, link_operation, manager,
-    ordering, own_readers, ownership, persistent, positions, preparation, read_only, relays,
-    replaced_configs, restored_offsets, revocations, risks, schema_scope, schemas, secret_keys, share_groups,
-    stop, stop_offsets, topic_checks, unfinished, upgrade, whereabouts, write_blocks, writers,
+    abandoned, access, acls, adoption, audit, capabilities, cuts, defaults, delay, deleted_topics, events,
+    failback, fill, fillers, fleet, following, guests, hiding, history_skip, homes, latest, link_operation,
+    manager, ordering, own_readers, ownership, persistent, positions, preparation, read_only, relays,
+    replaced_configs, rescue, restored_offsets, revocations, risks, schema_scope, schemas, secret_keys,
+    share_groups, stop, stop_offsets, topic_checks, unfinished, upgrade, whereabouts, write_blocks, writers,
 };
 pub use persistent::{PersistentMap, PersistentSet};
 pub use placement::voters;

@@ -79,8 +79,9 @@ impl Catalog {
 
 /// These methods relate links to each other. The link that they take need not be in the catalog yet.
 impl<'a> Routes<'a> {
+    /// A rescue link is part of no route, because its topics stay the source's own.
     fn links(self) -> impl Iterator<Item = &'a Link> {
-        self.catalog.links.values().map(Arc::as_ref)
+        self.catalog.links.values().map(Arc::as_ref).filter(|link| link.rescues.is_none())
     }
 
     /// Returns the links whose destination is this Kafka cluster.
@@ -110,7 +111,7 @@ impl<'a> Routes<'a> {
 
     /// Returns true if the link is upstream of another.
     pub fn is_upstream(self, link: &Link) -> bool {
-        let mut others = self.catalog.links.values();
+        let mut others = self.links();
         others
             .any(|other| other.source_cluster_id == link.destination_cluster_id && !other.is_reverse_of(link))
     }
@@ -193,6 +194,14 @@ impl<'a> Routes<'a> {
     /// Returns the mirror that fills a source topic of the link, unless that topic belongs to clients.
     pub fn previous_hop(self, link: &Link, source_topic: &str) -> Option<Hop<'a>> {
         self.mirrors_at(&link.source_cluster_id, source_topic).find(Hop::is_copy)
+    }
+
+    /// Returns the mirror whose held and temporary configs a source topic of the link has.
+    pub fn holder_of_configs(self, link: &Link, source_topic: &str) -> Option<&'a MirrorTopic> {
+        match &link.rescues {
+            Some(rescued) => Some(self.catalog.links.get(rescued)?.kept_copies.get(source_topic)?),
+            None => Some(self.previous_hop(link, source_topic)?.mirror),
+        }
     }
 
     /// Returns the hops through which records reach a source topic of the link, the nearest first. The source of the last

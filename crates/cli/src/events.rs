@@ -37,6 +37,12 @@ pub struct EventsCommand {
     /// Show only the changes and refused attempts of the API key with this name, or of the user oidc:NAME
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
+    /// Show only events from this time on, such as 2027-01-04T09:10Z or 2h for that long ago
+    #[arg(long, value_name = "TIME", value_parser = super::times::parse_ms)]
+    since: Option<i64>,
+    /// Show only events up to this time
+    #[arg(long, value_name = "TIME", value_parser = super::times::parse_ms)]
+    until: Option<i64>,
     /// Number of most recent events to show
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = at_least_one)]
     last: usize,
@@ -51,7 +57,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 
 impl EventsCommand {
     pub fn run(self) -> Result<(), Failure> {
-        let Self { remote, scope, link, topic, node, key, last } = self;
+        let Self { remote, scope, link, topic, node, key, since, until, last } = self;
         // `LOCKSTEP_CLUSTER` only selects among links. It must not filter out node events.
         let cluster = scope.cluster().filter(|_| link.is_some() || topic.is_some());
         let filter = EventFilter {
@@ -60,6 +66,8 @@ impl EventsCommand {
             topic: topic.as_deref(),
             node: node.as_deref(),
             key: key.as_deref(),
+            since_ms: since,
+            until_ms: until,
         };
         let rows = remote.client().events(filter, last)?;
         output::show(remote.output, &rows.json, || table(&rows))

@@ -34,6 +34,21 @@ fn span(time: Duration) -> Option<String> {
     (time <= RELATIVE_MAX).then(|| counted(seconds / size, unit))
 }
 
+/// Parses a date with an optional time and zone, or a duration for that long ago, into milliseconds since 1970.
+pub fn parse_ms(text: &str) -> Result<i64, String> {
+    let ago = |duration| {
+        let since_1970 =
+            SystemTime::now().checked_sub(duration)?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        i64::try_from(since_1970.as_millis()).ok()
+    };
+    settings::start_offset::parse_time_ms(text.trim())
+        .or_else(|| humantime::parse_duration(text).ok().and_then(ago))
+        .ok_or_else(|| {
+            "use a time such as 2027-01-04T09:10Z or 2027-01-04T10:10+01:00, or a duration such as 15min"
+                .into()
+        })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 //!
 //! Each module imports only from those below it. A test checks this.
 //!
+//! - `history` samples the positions of groups for a rescue, and finds the groups that jump.
 //! - `share_records` keeps what the sync has learnt about share groups until the catalog has it.
 //! - `late_start` finds the groups that need records from before a mirror's start.
 //! - `arrivals` decides which group configs are copied, and spares those that never were copies.
@@ -37,6 +38,7 @@ pub mod config_route;
 pub mod coverage;
 pub mod expiry;
 pub mod follow;
+pub mod history;
 pub mod kept;
 pub mod kept_commits;
 pub mod late;

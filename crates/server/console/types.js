@@ -27,6 +27,7 @@
  * @property {Protection} protection
  * @property {Task[]} tasks
  * @property {OperationSummary} [operation]
+ * @property {string} [rescue_state]
  * @property {boolean} [auto_create_ended]
  * @property {boolean} [active_active]
  * @property {string[]} [other_standbys]

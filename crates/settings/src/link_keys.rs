@@ -6,6 +6,8 @@
 //! The catalog adds the [`catalog::defaults`] to a link's configs. For those keys, this table declares the value that a link
 //! of version 0.5.0 keeps.
 
+use std::collections::BTreeMap;
+
 use catalog::{Link, schemas};
 
 use super::cluster_keys::REGISTRY_KEYS;
@@ -53,7 +55,8 @@ declare_keys! {
         AUTO_CREATE_ENABLE = Key::boolean(Link::AUTO_CREATE_KEY, false).live();
         /// The source topics that are mirrored automatically. Without filters, no topic is selected.
         AUTO_CREATE_FILTERS = Key::new(Link::AUTO_CREATE_FILTERS_KEY, ValueType::TopicFilters).live();
-        /// The time for which the copy of a deleted source topic stays at the destination. With -1, it stays for ever.
+        /// The time for which the copy of a deleted source topic stays at the destination, but at least
+        /// `deletion.delay.ms`. With -1, it stays for ever.
         DELETED_TOPIC_RETENTION_MS = Key::integer("deleted.topic.retention.ms", -1, (-1, i64::MAX)).live();
         /// The largest percentage of the link's topics whose copies may expire together. A larger deletion may be an
         /// accident.
@@ -150,10 +153,17 @@ declare_keys! {
         /// The interval between two rounds of the topic config sync. Unless the key is set, a link with more than
         /// 333 mirrors waits 15 ms for each mirror, and at most 60 s.
         TOPIC_CONFIG_SYNC_MS = Key::integer("topic.config.sync.ms", 5_000, ONE_SECOND_TO_ONE_DAY).live();
-        /// Deletes records from a mirror when retention or DeleteRecords has deleted them from the source.
-        /// Records that a consumer group at the destination has not consumed yet are kept.
-        LOG_START_SYNC_ENABLE = Key::boolean("log.start.offset.sync.enable", false).live();
-        /// Works like `log.start.offset.sync.enable`, but only for the repartition topics of Kafka Streams, which have
+        /// How long a mirror keeps what its source deletes through a shorter retention, another cleanup policy,
+        /// DeleteRecords or a recreated topic. Until then, `link rescue` can bring it back. A change also moves the
+        /// deadlines of the deletions that are waiting.
+        DELETION_DELAY_MS =
+            Key::integer(Link::DELETION_DELAY_KEY, catalog::delay::DELAY_DEFAULT_MS, (0, 365 * 24 * HOUR_MS)).live();
+        /// With `delayed`, a deletion that the source's retention does not explain follows after `deletion.delay.ms`,
+        /// if the mirror's retention is synced. With `true`, a mirror follows every move of the source's log start
+        /// within seconds, but keeps the records that a consumer group at the destination has not consumed yet.
+        /// With `false`, it follows none.
+        LOG_START_SYNC_ENABLE = Key::one_of(Link::LOG_START_KEY, &["false", "true", catalog::delay::DELAYED]).live();
+        /// Works like `log.start.offset.sync.enable=true`, but only for the repartition topics of Kafka Streams, which have
         /// no retention limit.
         PURGE_SYNC_ENABLE = Key::boolean(Link::PURGE_SYNC_KEY, false).live();
     }
@@ -241,6 +251,11 @@ declare_keys! {
         /// The most requests that the sync sends to each registry in a second.
         SCHEMA_REQUEST_RATE = Key::integer("schema.sync.requests.per.second", 100, (1, 10_000)).live();
     }
+}
+
+/// Returns true if a link with the configs `after` follows its source's deletions sooner.
+pub fn is_delay_lowered(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> bool {
+    DELETION_DELAY_MS.number(after) < DELETION_DELAY_MS.number(before)
 }
 
 /// Returns every key of the table.

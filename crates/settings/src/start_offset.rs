@@ -63,7 +63,7 @@ impl fmt::Display for StartOffsetSpec {
 
 /// Parses an ISO 8601 date, with an optional time, into milliseconds since 1970. The zone defaults to UTC.
 /// Returns `None` for a time before 1970.
-fn parse_time_ms(value: &str) -> Option<i64> {
+pub fn parse_time_ms(value: &str) -> Option<i64> {
     let (day, time) = value.split_once(['T', 't', ' ']).unwrap_or((value, "00:00:00"));
     let zone = time.rfind(['+', '-']);
     let (time, ahead_ms) = match zone {

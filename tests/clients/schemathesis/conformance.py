@@ -167,6 +167,7 @@ def call_every_operation():
     wait_until("the link has a record", lambda: call("listRecoveryRecords")["records"])
     call("recoverLink", {"link": "dr"}, {"validate_only": "true"})
     call("replaceCopies", {})
+    call("rescueLink", {})
     call("failOverLink")
     wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")
     call("revertLink", {}, {"validate_only": "true"})

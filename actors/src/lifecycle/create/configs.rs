@@ -8,7 +8,7 @@ use data_path::clusters::topic_configs::{self, alter, search};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::topic::durability::{self, MIN_IN_SYNC};
 use data_path::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
-use data_path::config::topic::{self, BOUND_BEFORE_3_6, inherited, overrides, size_limit};
+use data_path::config::topic::{self, BOUND_BEFORE_3_6, inherited, size_limit};
 use data_path::support::concurrency::together;
 use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
@@ -123,8 +123,8 @@ pub(super) async fn read_source(context: &LinkContext, set: &mut [SetUp]) -> Set
                 &mirror.source_topic,
                 &mut configs,
             );
+            topic::delay::apply(link, mirror, &mut configs);
         }
-        overrides::apply(&mirror.configs, &mut configs);
         topic::drop_unset(&include, &mut configs, &BTreeMap::new());
         configs
             .retain(|key, _| ALWAYS.contains(&key.as_str()) || include.contains(key) || key == MIN_IN_SYNC);

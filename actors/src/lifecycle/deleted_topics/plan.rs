@@ -7,6 +7,7 @@ use access_rules::plan::is_mass_removal;
 use catalog::deleted_topics::DeletionStep;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use data_path::config::auto_create::superseded_copies;
+use data_path::config::log_starts::replaces_copies;
 use kafka::client::confirm::topics::Presence;
 use settings::filters::Filters;
 use settings::link_keys::{
@@ -28,6 +29,8 @@ pub enum CleanUpStep {
 pub enum Reason {
     Requested,
     Expired,
+    /// A successor has waited for the link's delay. This reason holds only if every group has read the copy.
+    Overdue,
     /// A successor needs the name. This reason holds only for a copy without a record.
     Superseded,
 }
@@ -82,7 +85,7 @@ impl Facts<'_> {
         let mut work = self.retirements();
         let hold = self.hold(work.len());
         let superseded: BTreeSet<_> = superseded_copies(link).map(|copy| &copy.name).collect();
-        for copy in link.kept_copies.values() {
+        for copy in link.kept_copies.values().filter(|copy| !link.is_rescuing(&copy.name)) {
             let reason = self.reason_to_delete(copy, superseded.contains(&copy.name), hold.is_some());
             work.extend(self.step_of_copy(copy, reason).map(|step| Work { topic: copy.name.clone(), step }));
         }
@@ -158,6 +161,8 @@ impl Facts<'_> {
             Some(Reason::Requested)
         } else if self.has_expired(copy) && !is_held {
             Some(Reason::Expired)
+        } else if is_superseded && self.is_overdue(copy) && !is_held {
+            Some(Reason::Overdue)
         } else {
             let may_go_if_empty = self.needs_no_consent(copy) || copy.is_kept_former_source();
             (is_superseded && may_go_if_empty).then_some(Reason::Superseded)
@@ -175,7 +180,16 @@ impl Facts<'_> {
         let retention_ms = DELETED_TOPIC_RETENTION_MS.number(&self.link.configs);
         retention_ms >= 0
             && self.needs_no_consent(copy)
-            && copy.source_deletion.is_some_and(|deletion| self.now_ms - deletion.at_ms >= retention_ms)
+            && copy.source_deletion.is_some_and(|deletion| {
+                self.now_ms - deletion.at_ms >= retention_ms.max(self.link.deletion_delay_ms())
+            })
+    }
+
+    fn is_overdue(self, copy: &MirrorTopic) -> bool {
+        copy.delayed.recreated_at_ms.is_some_and(|at_ms| self.now_ms - at_ms >= self.link.deletion_delay_ms())
+            && !copy.delayed.is_unread_copy
+            && replaces_copies(self.link)
+            && self.needs_no_consent(copy)
     }
 
     /// `unconfirmed` is the number of mirrors whose source topics seem to be deleted too.
@@ -183,7 +197,10 @@ impl Facts<'_> {
         let link = self.link;
         let deleted_at = |copy: &Arc<MirrorTopic>| Some(copy.source_deletion?.at_ms);
         let copies = || link.kept_copies.values().filter(|copy| self.needs_no_consent(copy));
-        let newest_ms = copies().filter(|copy| self.has_expired(copy)).filter_map(deleted_at).max()?;
+        let newest_ms = copies()
+            .filter(|copy| self.has_expired(copy) || self.is_overdue(copy))
+            .filter_map(deleted_at)
+            .max()?;
         let retired =
             copies().filter_map(deleted_at).filter(|at_ms| at_ms - newest_ms <= SAME_DELETION_MS).count();
         let gone = retired + unconfirmed;

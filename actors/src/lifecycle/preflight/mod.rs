@@ -18,6 +18,7 @@ mod plan;
 mod planner;
 mod readers;
 mod replicas;
+pub mod rescue;
 pub mod restored_topic;
 mod schemas;
 mod tiered;

@@ -169,6 +169,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         return_block: None,
         hiding: None,
         source_epochs: Default::default(),
+        delayed: Default::default(),
         producer: None,
         stop: None,
         offsets_at_stop: None,

@@ -42,6 +42,8 @@ pub struct CatchUp {
     /// The log ends of each partition that is behind, and the time at which both were first observed.
     lagging: BTreeMap<u32, (LogEndPair, Instant)>,
     quiet_at: Option<Instant>,
+    /// True if the source is a kept copy, which no producer writes to. Two equal readings are then enough.
+    pub is_source_closed: bool,
 }
 
 impl CatchUp {
@@ -89,7 +91,7 @@ impl CatchUp {
             if *end != ends.source {
                 (*end, *since) = (ends.source, received_at);
             }
-            let until = *since + QUIET;
+            let until = if self.is_source_closed { *since } else { *since + QUIET };
             if requested_at < until {
                 quiet_at = quiet_at.max(until);
                 moving.push(*partition);

@@ -51,6 +51,7 @@ impl Promotion {
         let mut promotion =
             Self { mirror: mirror.clone(), reading: None, waits: Vec::new(), ..earlier.unwrap_or_default() };
         promotion.is_held = link.holds_promotion(&mirror.name);
+        promotion.catch_up.is_source_closed = link.rescues.is_some();
         if link.is_paused() {
             promotion.observe(Err(Wait::PausedLink));
         } else if mirror

@@ -20,6 +20,7 @@ use crate::lifecycle::link_operation::source_return::ReturnWatch;
 use crate::lifecycle::link_operation::whereabouts::ClientWatch;
 use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
 use crate::lifecycle::open_mirrors::OpenMirrors;
+use crate::lifecycle::rescue::RescueTask;
 use crate::lifecycle::stop::evidence::UpstreamWatch;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
@@ -32,10 +33,12 @@ use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
 use crate::sync::early_deletions::EarlyDeletionWatch;
 use crate::sync::group_offsets;
+use crate::sync::group_offsets::history::PositionHistory;
 use crate::sync::group_offsets::rounds::restored_offsets::OffsetRestore;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
 use crate::sync::log_starts::held_retention::HeldRetention;
+use crate::sync::log_starts::purge_watch::PurgeWatch;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
 use crate::sync::recovery::RecordWriter;
 use crate::sync::runner::{self, LinkTask};
@@ -78,6 +81,9 @@ impl LinkContext {
             self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
             self.rounds(|_| HeldRetention::default()),
+            self.rounds(|_| PurgeWatch::default()),
+            self.rounds(|_| PositionHistory::default()),
+            self.rounds(|_| RescueTask::default()),
             self.rounds(|_| StopFinisher::default()),
             self.rounds(|_| MissedTombstoneWatch),
             self.rounds(|_| UndatedRecordWatch),

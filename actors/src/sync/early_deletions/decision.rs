@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use data_path::config::topic::{self, Values};
+
 use crate::sync::topic_configs::Configs;
 
 /// The topic configs that the decision reads.
@@ -24,8 +26,11 @@ pub struct Retention {
 
 impl Retention {
     pub fn from_configs(configs: &Configs) -> Self {
-        let [policy, ms, bytes, tiered] =
-            KEYS.map(|key| configs.get(key).map(|config| config.value.as_str()));
+        Self::from_values(&topic::values(configs))
+    }
+
+    pub fn from_values(values: &Values) -> Self {
+        let [policy, ms, bytes, tiered] = KEYS.map(|key| values.get(key).map(String::as_str));
         let deletes = policy.is_none_or(|policy| policy.contains("delete"));
         let limit = |value: Option<&str>| value?.parse().ok().filter(|limit| deletes && *limit >= 0);
         Self { ms: limit(ms), bytes: limit(bytes), is_tiered: tiered == Some("true") }

@@ -4,8 +4,8 @@
 //! The link's manager compares the log starts. The catalog keeps the missing range, so the report
 //! survives restarts, an outage of the source and a failover. This task writes to neither cluster.
 
-mod decision;
-mod evidence;
+pub(super) mod decision;
+pub(super) mod evidence;
 mod inherited;
 mod outage;
 

@@ -10,6 +10,7 @@
 //!
 //! The crate `offset_rules` decides what to commit. The modules here read and write:
 //!
+//! - [`history`] and [`rescued`]: store the source's positions, and give them back in a rescue.
 //! - [`commands`]: compares and changes offsets on an operator's request.
 //! - [`stops`]: the steps of a stop, and of its revert.
 //! - [`rounds`]: the periodic work.
@@ -25,10 +26,12 @@
 pub mod commands;
 pub mod comparison;
 mod findings;
+pub mod history;
 mod late_starts;
 mod obsolete;
 mod ordered;
 pub(crate) mod requests;
+pub mod rescued;
 pub mod rounds;
 pub(crate) mod share_groups;
 pub mod stops;

@@ -9,7 +9,7 @@ use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::log_sizes;
 use data_path::clusters::topic_configs::source::assumed;
 use data_path::config::topic::left_out::Reason;
-use data_path::config::topic::{Changes, Values, values_at_stop};
+use data_path::config::topic::{Changes, Values, delay, values_at_stop};
 use data_path::support::concurrency::together;
 use tokio::time::timeout;
 
@@ -120,14 +120,15 @@ async fn try_check(
     }
     record(set, &include, &mut topics, NextStep::Stop).await;
     let mut results = ByTopic::new();
-    for Topic { mirror, source, destination, unauthorized, remarks, wait, .. } in topics {
+    for Topic { mirror, source, destination, unauthorized, mut remarks, wait, .. } in topics {
+        remarks.extend(delay::remark_at_stop(&mirror));
         // The configs that stand in for those of a source without DescribeConfigs say nothing about the held configs.
         let held_at_source = source.filter(|(configs, _)| *configs != assumed()).map(|(configs, _)| {
             let upstream = applied
                 .catalog
                 .routes()
-                .previous_hop(link, &mirror.source_topic)
-                .map(|hop| hop.mirror.overridden_source_configs.clone());
+                .holder_of_configs(link, &mirror.source_topic)
+                .map(|holder| holder.overridden_source_configs.clone());
             upstream.unwrap_or_else(|| values_at_stop(&configs))
         });
         let destination = destination.map(|(configs, _)| configs);

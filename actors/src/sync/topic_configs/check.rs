@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::delay::DelayUpdate;
 use catalog::risks::RiskKind;
 use catalog::topic_checks::{TopicCheck, TopicLayout};
 use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
-use data_path::config::topic::{self, overrides, values_at_stop};
+use data_path::config::topic::{self, delay, overrides, values_at_stop};
 use data_path::support::catalog_port::CatalogPort;
 
 use super::Configs;
@@ -39,14 +40,15 @@ impl ReadTopics<'_> {
         let ReadTopics { mirror, source, destination: (actual, layout) } = *self;
         let wanted = |(configs, layout): &TopicState| {
             let mut values = topic::values(configs);
+            values.extend(delay::kept(link, mirror, &values));
             values.extend(overrides::values(&mirror.configs));
             (values, *layout)
         };
         let held_after_stop = match source {
             Some((configs, _)) => catalog
                 .routes()
-                .previous_hop(link, &mirror.source_topic)
-                .map(|hop| hop.mirror.overridden_source_configs.clone())
+                .holder_of_configs(link, &mirror.source_topic)
+                .map(|holder| holder.overridden_source_configs.clone())
                 .unwrap_or_else(|| values_at_stop(configs)),
             None => mirror.overridden_source_configs.clone(),
         };
@@ -58,6 +60,21 @@ impl ReadTopics<'_> {
             at_ms,
         }
     }
+}
+
+/// Begins and ends the delays of a mirror's configs. None ends while the mirror is paused or stops.
+fn delay_update(
+    link: &Link,
+    ReadTopics { mirror, source, .. }: &ReadTopics<'_>,
+    now_ms: i64,
+) -> Option<DelayUpdate> {
+    let (configs, _) = source.filter(|_| link.defaulted.is_some())?;
+    let delay::Observed { mut delayed, cause } =
+        delay::observe(link, mirror, &topic::values(configs), now_ms);
+    if link.is_mirroring(mirror) && mirror.stop.is_none() {
+        delay::expire(link, &mut delayed, now_ms);
+    }
+    (delayed != *mirror.delayed).then(|| mirror.delay_update(delayed, cause))
 }
 
 #[derive(Clone, Copy)]
@@ -101,6 +118,15 @@ impl TopicChecker<'_> {
                 }
                 None => drop(unrecorded.insert(name.clone())),
             }
+        }
+        // A change that is not recorded waits all the same, so a failure holds nothing back.
+        let now_ms = self.clusters.now_ms();
+        let updates = Vec::from_iter(topics.iter().filter_map(|read| delay_update(link, read, now_ms)));
+        if !updates.is_empty()
+            && let Err(error) =
+                self.catalog.submit(Action::RecordDelays { link: self.link.clone(), updates }).await
+        {
+            tracing::info!(%error, "cannot record the delayed configs yet");
         }
         if !checks.is_empty() {
             unrecorded.extend(self.submit(checks).await);

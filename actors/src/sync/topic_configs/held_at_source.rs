@@ -17,8 +17,8 @@ impl ConfigSyncRound<'_> {
         let upstream = applied
             .catalog
             .routes()
-            .previous_hop(current_link, &mirror.source_topic)
-            .map(|hop| hop.mirror.overridden_source_configs.clone());
+            .holder_of_configs(current_link, &mirror.source_topic)
+            .map(|holder| holder.overridden_source_configs.clone());
         let at_source = upstream.unwrap_or_else(|| values_at_stop(source_configs));
         let owner = mirror.manager_assignment();
         let Some(assignment_epoch) =

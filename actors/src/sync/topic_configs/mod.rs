@@ -32,7 +32,7 @@ use catalog::{Link, LinkId, MirrorKey, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
-use data_path::config::topic::{self, Changes, POLICY, durability, left_out, overrides, same};
+use data_path::config::topic::{self, Changes, POLICY, delay, durability, left_out, same};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::status::readings::{Check, Reading};
 use data_path::status::registry::TOPIC_CONFIGS_TASK;
@@ -245,7 +245,10 @@ impl ConfigSyncRound<'_> {
     ) -> Result<Option<Altered>, Problem> {
         let ConfigPair { source: mut source_configs, destination: destination_configs, layouts } = found?;
         self.record_held_at_source(mirror, &source_configs).await;
-        overrides::apply(&mirror.configs, &mut source_configs);
+        let Some(link) = self.catalog.applied().catalog.links.get(self.link).cloned() else {
+            return Ok(None);
+        };
+        delay::apply(&link, mirror, &mut source_configs);
         let mut changes = changes(self.synced(), &source_configs, &destination_configs);
         let minimum = durability::raised_minimum(self.include, mirror, layouts[0], layouts[1]);
         changes.extend(minimum.map(|raised| (durability::MIN_IN_SYNC.to_owned(), Some(raised.to_string()))));

@@ -144,6 +144,7 @@ async fn a_successor_replaces_only_a_copy_that_is_empty_or_given_up() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn copies_expire_in_bulk_unless_most_topics_were_deleted() {
     let world = protected(60).await;
+    set(&world, Link::DELETION_DELAY_KEY, "0");
     set(&world, RETENTION, "100000");
     delete(&world.east, 0);
     sleep(LONG).await;
@@ -176,6 +177,7 @@ async fn a_refused_deletion_leaves_the_copy_to_a_failover_and_is_repeated() {
             .with_error_code(kafka::ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
         Fault::Answer(m::DeleteTopicsResponse::default().with_responses(vec![refused]))
     });
+    set(&world, Link::DELETION_DELAY_KEY, "0");
     set(&world, RETENTION, "0");
     delete(&world.east, 0);
     let cost = world.measure(sleep(50 * SECOND)).await;

@@ -8,8 +8,8 @@ use catalog::{MirrorTopic, risks::Names};
 
 use super::finding::{Concern, Finding};
 use super::{
-    Facts, access, applications, cut, deleted_topics, link, mirror, schemas, standbys, tasks, transactions,
-    unfinished,
+    Facts, access, applications, cut, delay, deleted_topics, link, mirror, schemas, standbys, tasks,
+    transactions, unfinished,
 };
 
 /// When a finding about the link counts. All of them count while a mirror runs.
@@ -84,6 +84,7 @@ const CHECKS: &[Check] = &[
     Check::Link(Span::Mirroring, |facts| all(applications::offsets_age(facts).1)),
     Check::Link(Span::Mirroring, |facts| all(link::not_checked(facts))),
     Check::Running(mirror::of_running),
+    Check::Running(|facts, mirror| all(delay::of_running(facts.link, mirror))),
     Check::Running(|facts, mirror| all(transactions::of_mirror(facts, mirror))),
     Check::Running(|facts, mirror| all(standbys::moved_clients(facts, mirror))),
     Check::Running(|facts, mirror| all(standbys::stayed_clients(facts, mirror))),

@@ -59,6 +59,8 @@ fn recreated(link: &Link, copy: &MirrorTopic, recreated_count: usize) -> Finding
         .is_some_and(|deletion| deletion.is_replacement_requested || deletion.is_deleting)
     {
         detail.push_str("; the old copy is being replaced");
+    } else if link.is_rescuing(&copy.name) || copy.delayed.recreated_at_ms.is_some() {
+        detail.push_str(&format!("; {}", super::delay::fate_of_copy(link, copy)));
     }
     Finding {
         topics: [&copy.source_topic].into_iter().collect(),

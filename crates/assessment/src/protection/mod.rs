@@ -20,6 +20,7 @@ mod aspects;
 mod causes;
 mod checks;
 mod cut;
+pub mod delay;
 mod deleted_topics;
 mod finding;
 mod link;

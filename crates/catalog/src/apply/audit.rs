@@ -11,6 +11,7 @@ use crate::command::{Action, CommandError, Outcome};
 use crate::deleted_topics::DeletionStep;
 use crate::events::{Event, EventKind, Initiator, LinkName};
 use crate::model::{Catalog, Link, NodeId};
+use crate::rescue::RescueCommand;
 
 impl Catalog {
     /// Returns the change that `action` makes, unless a status event describes all of it. Call this before
@@ -74,6 +75,19 @@ impl Catalog {
                 description: match is_blocked {
                     true => "write block before a deletion".into(),
                     false => "cancellation of the write block before a deletion".into(),
+                },
+            },
+            Action::RequestRescue { link, command } => Change::OperationRequested {
+                link: LinkName::of(self.links.get(link)?),
+                description: match command {
+                    RescueCommand::Block(_) => "write block before a rescue".into(),
+                    RescueCommand::Cancel => "cancellation of the rescue".into(),
+                    RescueCommand::Start(request) => format!(
+                        "rescue of {} and {}",
+                        phrases::counted(request.topics.len(), "topic"),
+                        phrases::counted(request.positions.len(), "group position")
+                    )
+                    .into(),
                 },
             },
             Action::BlockSources { link, .. } => Change::OperationRequested {

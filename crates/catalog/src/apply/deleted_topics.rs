@@ -49,6 +49,7 @@ impl Catalog {
             DeletionStep::Revive => return self.resume_mirror(key, at_ms),
             DeletionStep::Forget => return self.delete_mirror(key),
             DeletionStep::RecordSuccessor { exists } => {
+                self.note_successor(key, exists, at_ms)?;
                 deletion.has_successor = exists;
                 deletion.is_replacement_requested &= exists;
             }
@@ -67,6 +68,16 @@ impl Catalog {
         Ok(replace(&mut self.mirror_or_copy_mut(key)?.source_deletion, Some(deletion)))
     }
 
+    /// The delay of a recreated topic counts from the appearance of its successor.
+    fn note_successor(&mut self, key: &MirrorKey, exists: bool, at_ms: i64) -> Result<(), CommandError> {
+        let has_delay = self.links.get(&key.link).is_some_and(|link| link.defaulted.is_some());
+        let mirror = self.mirror_or_copy_mut(key)?;
+        if has_delay && exists != mirror.delayed.recreated_at_ms.is_some() {
+            mirror.change_delayed().recreated_at_ms = exists.then_some(at_ms);
+        }
+        Ok(())
+    }
+
     pub(super) fn mirror_or_copy_mut(&mut self, key: &MirrorKey) -> Result<&mut MirrorTopic, CommandError> {
         let link = self.link_mut(&key.link)?;
         let found = link.mirrors.get_mut(&key.topic).or(link.kept_copies.get_mut(&key.topic));
@@ -77,10 +88,18 @@ impl Catalog {
         if !self.links.get(&key.link).is_some_and(|link| link.may_delete_copies()) {
             return Err(copy.illegal("is kept, because its link is paused or stopped"));
         }
+        if self.links[&key.link].is_rescuing(&key.topic) {
+            return Err(copy.illegal("is kept, because it is being rescued"));
+        }
         copy.reason_to_keep().map_or(Ok(()), |why| Err(copy.illegal(&format!("is kept, because {why}"))))
     }
 
-    fn retire(&mut self, key: &MirrorKey, before: &MirrorTopic, deletion: SourceDeletion) -> ApplyResult {
+    pub(super) fn retire(
+        &mut self,
+        key: &MirrorKey,
+        before: &MirrorTopic,
+        deletion: SourceDeletion,
+    ) -> ApplyResult {
         if before.is_fenced() || before.is_landing() {
             return Err(stale(key));
         }
@@ -89,6 +108,7 @@ impl Catalog {
             self.on_promotion_dropped(key, deletion.at_ms)?;
         }
         self.release_block(key);
+        self.note_successor(key, deletion.has_successor, deletion.at_ms)?;
         let mirror = self.mirror_mut(key)?;
         let failure = failure_of(mirror, deletion.has_successor, deletion.at_ms);
         for partition in &mut mirror.partitions {
@@ -220,6 +240,7 @@ impl Catalog {
     pub(super) fn revive(&mut self, key: &MirrorKey) -> Result<(), CommandError> {
         if self.kept_copy(key).is_some() {
             self.reinstate(key)?;
+            self.note_successor(key, false, 0)?;
             let ordering = MirrorOrdering::new(self.link_mut(&key.link)?.orders_offsets());
             let mirror = self.mirror_mut(key)?;
             mirror.source_deletion = None;
@@ -236,7 +257,7 @@ impl Catalog {
         for other in self.links.values() {
             if other.destination == link.destination {
                 keys.push(other.key(&new.mirror.topic));
-            } else if other.is_reverse_of(link) {
+            } else if other.is_reverse_of(link) && link.rescues.is_none() {
                 keys.push(other.key(&new.source_topic));
             }
         }

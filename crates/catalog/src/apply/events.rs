@@ -355,6 +355,17 @@ impl Catalog {
         }
     }
 
+    /// Records a change that a link has noticed at its source.
+    pub(super) fn record_own_change(&mut self, change: Change, at_ms: i64) {
+        if !self.nodes.is_empty() {
+            self.push_event(
+                &Origin { initiator: Initiator::Link, is_audited: false },
+                EventKind::Change(change),
+                at_ms,
+            );
+        }
+    }
+
     /// Appends an event to the lists that it belongs in, and returns its number.
     fn push_event(&mut self, origin: &Origin, kind: EventKind, at_ms: i64) -> u64 {
         let event = Arc::make_mut(&mut self.events).record(at_ms, origin.initiator.clone(), kind);

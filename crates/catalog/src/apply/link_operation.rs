@@ -219,6 +219,7 @@ impl Catalog {
     /// # Errors
     /// Returns the reason why the operation cannot start now.
     pub fn check_operation_start(&self, link: &Link, kind: OperationKind) -> Result<(), CommandError> {
+        link.check_has_no_rescue()?;
         if let Some(running) = link.running_operation() {
             return Err(illegal(
                 link,

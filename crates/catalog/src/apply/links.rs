@@ -147,8 +147,11 @@ impl Catalog {
         } else {
             check_has_ended(&link)?;
         }
-        self.pass_on_homes(&link);
-        link.mirrors.keys().for_each(|topic| self.pass_on_departure(&link.key(topic)));
+        // No client has moved with a rescue link.
+        if link.rescues.is_none() {
+            self.pass_on_homes(&link);
+            link.mirrors.keys().for_each(|topic| self.pass_on_departure(&link.key(topic)));
+        }
         self.links.remove(id);
         self.acls.remove(id);
         self.unfinished.remove(id);
@@ -160,6 +163,7 @@ impl Catalog {
 }
 
 fn check_has_ended(link: &Link) -> Result<(), CommandError> {
+    link.check_has_no_rescue()?;
     let mut mirroring = link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped).peekable();
     if let Some(first) = mirroring.peek().map(|m| m.name.clone()) {
         let by = format!(

@@ -91,6 +91,7 @@ impl Catalog {
             return_block: None,
             hiding: None,
             source_epochs: Arc::default(),
+            delayed: Arc::default(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);

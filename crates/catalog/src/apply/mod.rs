@@ -8,6 +8,7 @@ mod auto_create;
 mod capabilities;
 mod clusters;
 mod cuts;
+mod delay;
 mod deleted_topics;
 mod events;
 mod failback;
@@ -31,6 +32,7 @@ mod partitions;
 mod preparation;
 mod read_only;
 mod recovery;
+mod rescue;
 mod return_blocks;
 mod revert;
 mod risks;
@@ -299,6 +301,10 @@ impl Catalog {
             Action::RecordGuests { link, added, removed, is_complete } => {
                 self.record_guests(&link, added, &removed, is_complete)
             }
+            Action::RecordDelays { link, updates } => self.record_delays(&link, updates, at_ms),
+            Action::RecordJumps { link, jumps } => self.record_jumps(&link, jumps, at_ms),
+            Action::RequestRescue { link, command } => self.request_rescue(&link, command, cause),
+            Action::AdvanceRescue { link, number, step } => self.advance_rescue(&link, number, step, at_ms),
             Action::KeepUsers { link, users } => Ok(self.link_mut(&link)?.keep_users(users)),
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::AdvanceDeletion { mirror, source_topic_id, producer, step } => {

@@ -185,6 +185,7 @@ impl MirrorTopic {
             partition.fillers_revision = before.fillers_revision;
         }
         self.history_skip = stopped.history_skip.clone();
+        self.delayed = stopped.delayed.clone();
         self.risks = stopped.risks.clone();
         self.risks.retain(|kind, _| *kind == RiskKind::ForeignConfig);
     }

@@ -41,7 +41,9 @@ impl Catalog {
         }
         let mirrors = topics.iter().filter_map(|topic| link.mirrors.get(topic));
         if !is_blocked {
-            let topics = BTreeSet::from_iter(mirrors.map(|mirror| mirror.topic_at(side)));
+            // A rescue also blocks the successors of kept copies.
+            let copies = topics.iter().filter_map(|topic| link.kept_copies.get(topic));
+            let topics = BTreeSet::from_iter(mirrors.chain(copies).map(|mirror| mirror.topic_at(side)));
             self.lift_deletion_blocks(&link, side, |topic| topics.contains(topic));
             return Ok(Outcome::Done);
         }
@@ -50,13 +52,17 @@ impl Catalog {
         }
         let cluster_id = link.cluster_id_at(side);
         for topic in mirrors.map(|mirror| mirror.topic_at(side)) {
-            // An accepted restore holds its block itself. A repeated request would take that over, and lift it when it is
-            // refused.
-            if !self.is_failing_back_to(cluster_id, topic) {
-                self.update_block(cluster_id, topic, |known| Some(requested(known, id)));
-            }
+            self.block_before_deletion(&link, cluster_id, topic);
         }
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn block_before_deletion(&mut self, link: &Link, cluster_id: &Arc<str>, topic: &Arc<str>) {
+        // An accepted restore holds its block itself. A repeated request would take that over, and lift it when it is
+        // refused.
+        if !self.is_failing_back_to(cluster_id, topic) {
+            self.update_block(cluster_id, topic, |known| Some(requested(known, &link.id)));
+        }
     }
 
     fn is_failing_back_to(&self, cluster_id: &Arc<str>, topic: &str) -> bool {

@@ -703,6 +703,24 @@ pub enum Action {
         /// True for the last command of a reading.
         is_complete: bool,
     },
+    RecordDelays {
+        link: LinkId,
+        updates: Vec<crate::delay::DelayUpdate>,
+    },
+    /// Records an event for each description of a group's jump.
+    RecordJumps {
+        link: LinkId,
+        jumps: Vec<Arc<str>>,
+    },
+    RequestRescue {
+        link: LinkId,
+        command: crate::rescue::RescueCommand,
+    },
+    AdvanceRescue {
+        link: LinkId,
+        number: u64,
+        step: crate::rescue::RescueStep,
+    },
 }
 
 impl Action {

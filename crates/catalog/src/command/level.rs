@@ -1,6 +1,10 @@
 //! The command level that each action needs.
 
+use std::collections::BTreeMap;
+
 use super::{Action, CommandError};
+use crate::audit::Change;
+use crate::delay::DELAYED;
 use crate::recovery::LinkRecord;
 use crate::upgrade::OLDEST_PEER_LEVEL;
 use crate::{Catalog, Feature, Link};
@@ -27,14 +31,25 @@ impl Action {
             Self::RecordLatestTopics { .. }
             | Self::RecordRevocations { .. }
             | Self::KeepUsers { .. }
-            | Self::RecordGuests { .. } => Feature::SafeDefaults.level(),
+            | Self::RecordGuests { .. }
+            | Self::RecordDelays { .. }
+            | Self::RecordJumps { .. }
+            | Self::RequestRescue { .. }
+            | Self::AdvanceRescue { .. }
+            | Self::RecordChange(Change::RecordsReplayed { .. }) => Feature::SafeDefaults.level(),
             Self::RequestOperation { request, .. } if request.blocks_late() => Feature::SafeDefaults.level(),
-            _ if self.configs().iter().any(|configs| configs.contains_key(Link::BLOCK_WRITES_KEY)) => {
+            _ if self.configs().iter().any(|configs| has_key_of_safe_defaults(configs)) => {
                 Feature::SafeDefaults.level()
             }
             _ => OLDEST_PEER_LEVEL,
         }
     }
+}
+
+fn has_key_of_safe_defaults(configs: &BTreeMap<String, String>) -> bool {
+    configs.contains_key(Link::BLOCK_WRITES_KEY)
+        || configs.contains_key(Link::DELETION_DELAY_KEY)
+        || configs.get(Link::LOG_START_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case(DELAYED))
 }
 
 impl Catalog {

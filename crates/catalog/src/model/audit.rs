@@ -41,7 +41,7 @@ impl AuditTrail {
     }
 }
 
-/// A requested change that is not a change in the status of a link, a mirror topic or a node.
+/// A change that is not a change in the status of a link, a mirror topic or a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     ClusterCreated {
@@ -112,6 +112,26 @@ pub enum Change {
     LateGroupSynced {
         link: LinkName,
         group: Arc<str>,
+    },
+    // Level 23 from here on. Only a request causes the first of these.
+    RecordsReplayed {
+        cluster: Arc<str>,
+        topic: Arc<str>,
+    },
+    /// The source has begun to delete records that the mirror keeps for the link's delay.
+    DeletionDelayed {
+        link: LinkName,
+        topic: Arc<str>,
+        cause: Arc<str>,
+    },
+    DelayEnded {
+        link: LinkName,
+        topic: Arc<str>,
+    },
+    /// A group's offsets at the source have moved as they do in a reset.
+    GroupJumped {
+        link: LinkName,
+        description: Arc<str>,
     },
 }
 

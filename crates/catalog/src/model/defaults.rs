@@ -45,6 +45,7 @@ const TABLE: &[Row] = &[
     for_new_links(Link::DETECT_TOOLS_KEY),
     for_new_links(Link::CHAINED_KEY),
     for_new_links(Link::OFFSET_SYNC_KEY),
+    Row { key: Link::LOG_START_KEY, value: crate::delay::DELAYED, would_surprise: |_| true },
     Row {
         key: Link::GROUP_FILTERS_KEY,
         value: EVERY_GROUP,

@@ -16,7 +16,7 @@ type Configs = BTreeMap<String, String>;
 const SYNC_BACK: &str = "consumer.offset.sync.back.enable";
 const ACL_FILTERS: &str = "acl.filters";
 const ACL_MODE: &str = "acl.sync.mode";
-const LOG_STARTS: &str = "log.start.offset.sync.enable";
+const LOG_STARTS: &str = Link::LOG_START_KEY;
 const TOPIC_CONFIGS: &str = Link::TOPIC_CONFIGS_KEY;
 
 pub const OFFSET_KEYS: &[&str] = &[
@@ -48,8 +48,13 @@ pub const SCHEMA_KEYS: &[&str] = &[
 pub const CUT_KEYS: &[&str] =
     &[Link::CONSISTENCY_KEY, "failover.cut.timeout.ms", "failover.staging.max.bytes"];
 const TOPIC_KEYS: &[&str] = &[Link::AUTO_CREATE_KEY, Link::AUTO_CREATE_FILTERS_KEY, Link::DETECT_TOOLS_KEY];
-const COMMON_KEYS: &[&str] =
-    &[TOPIC_CONFIGS, "topic.config.sync.ms", "metadata.max.age.ms", Link::PURGE_SYNC_KEY];
+const COMMON_KEYS: &[&str] = &[
+    TOPIC_CONFIGS,
+    "topic.config.sync.ms",
+    "metadata.max.age.ms",
+    Link::PURGE_SYNC_KEY,
+    Link::DELETION_DELAY_KEY,
+];
 
 /// These keys follow only when a new trip begins. Only the plan of a failback protects the configs and records that
 /// never left the former source, and a registry must not become read-only while its cluster is in use.
@@ -109,7 +114,7 @@ impl Link {
                 OFFSET_KEYS,
             ),
             (selects(Self::ACL_SYNC_KEY, ACL_FILTERS), ACL_KEYS),
-            (is_enabled(configs, LOG_STARTS), LOG_START_KEYS),
+            (self.defaulted.is_some() || is_enabled(configs, LOG_STARTS), LOG_START_KEYS),
             (self.syncs_schemas(), SCHEMA_KEYS),
             (self.is_transactional(), CUT_KEYS),
             // The filters of a link with a prefix do not match the names at its destination.

@@ -60,6 +60,10 @@ pub struct Link {
     /// listed.
     pub kept_users: Option<BTreeSet<Arc<str>>>,
     pub guests: crate::guests::Guests,
+    /// The running or the latest rescue.
+    pub rescue: Option<Arc<crate::rescue::Rescue>>,
+    /// Set on a rescue link, to the link whose copies it reads.
+    pub rescues: Option<LinkId>,
 }
 
 impl Link {

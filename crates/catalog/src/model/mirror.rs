@@ -123,6 +123,7 @@ pub struct MirrorTopic {
     pub hiding: Option<crate::hiding::Hiding>,
     /// The highest known leader epoch of each source partition, from which `return_block` starts.
     pub source_epochs: Arc<[i32]>,
+    pub delayed: Arc<crate::delay::Delayed>,
 }
 
 impl MirrorTopic {

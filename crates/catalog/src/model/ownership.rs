@@ -6,6 +6,14 @@ use crate::model::{Link, is_enabled};
 
 /// The start of the names of the topics that hold recovery records.
 pub const RECORD_PREFIX: &str = "__lockstep-recovery-";
+/// The history of a link's group positions has the name of its recovery topic, followed by this.
+pub const POSITIONS_SUFFIX: &str = ".positions";
+
+/// Returns the link whose recovery record a topic of this name holds.
+pub fn recorded_link(topic: &str) -> Option<crate::LinkId> {
+    let id = topic.strip_prefix(RECORD_PREFIX).filter(|id| !id.ends_with(POSITIONS_SUFFIX))?;
+    Some(crate::LinkId(id.into()))
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkOwnership {

@@ -115,7 +115,9 @@ impl Link {
     pub fn keeps_closed(&self, topic: &str) -> bool {
         let is_closed =
             self.is_read_only() || (self.homes.closed_mirrors.contains(topic) && self.withholds_writes());
-        is_closed && self.has_unstopped_mirror(topic)
+        is_closed
+            && (self.has_unstopped_mirror(topic)
+                || (self.is_rescuing(topic) && self.kept_copies.contains_key(topic)))
     }
 
     /// Returns true if the topic is or becomes a mirror that has not stopped. After a failed set-up, the topic belongs to
@@ -146,7 +148,11 @@ impl Link {
             Denial::Everything => {
                 self.mirrors.get(&denied.topic).is_some_and(|mirror| mirror.is_to_be_hidden())
             }
-            Denial::Reads | Denial::Describes => self.has_unstopped_mirror(&denied.topic),
+            // The deletion of its source gives nobody the right to read a copy.
+            Denial::Reads | Denial::Describes => {
+                self.has_unstopped_mirror(&denied.topic)
+                    || self.kept_copies.get(&denied.topic).is_some_and(|copy| copy.stop.is_none())
+            }
             Denial::RevokedReads => true,
         }
     }

@@ -123,6 +123,8 @@ pub enum RiskKind {
     MirrorWritable,
     /// After a stop, a share group receives records again that it has finished at the source.
     ShareGroupRepeats,
+    /// The assessment derives this kind, and no command stores it.
+    DeletionDelayed,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

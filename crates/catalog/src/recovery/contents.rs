@@ -64,6 +64,8 @@ impl LinkRecord {
             homes: of_homes(catalog, link),
             // These times order removals. A new fleet begins the waits again.
             abandoned_offsets: Default::default(),
+            // The rescue link has no record. The copies stay, and can be rescued again.
+            rescue: None,
             // The list can be as large as the record of ACLs, and no failover needs it.
             revocations: Revocations { acls: Default::default(), ..link.revocations },
             ..link.clone()

@@ -26,6 +26,12 @@ impl<'a> Routes<'a> {
             .filter(move |other| other.source_cluster_id == link.source_cluster_id && other.id != link.id)
     }
 
+    /// Returns the other links that have a mirror or a kept copy of a source topic of the link.
+    pub fn other_readers(self, link: &Link, source_topic: &str) -> impl Iterator<Item = &'a Link> {
+        self.with_same_source(link)
+            .filter(move |other| other.copy_of(source_topic).is_some_and(|copy| copy.stop.is_none()))
+    }
+
     /// Returns the mirrors, including stopped ones, whose source is this topic of a Kafka cluster. It does not find a
     /// mirror that an operator has renamed.
     pub fn mirrors_of(self, cluster_id: &str, topic: &str) -> impl Iterator<Item = Hop<'a>> {

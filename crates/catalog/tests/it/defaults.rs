@@ -63,6 +63,7 @@ fn a_stored_link_neither_sends_nor_locks_nor_deletes_anything_new() {
         Link::DETECT_TOOLS_KEY,
         Link::CHAINED_KEY,
         Link::OFFSET_SYNC_KEY,
+        Link::LOG_START_KEY,
         Link::TOPIC_CONFIGS_KEY,
         Link::GAP_FILL_KEY,
         schema_scope::RELEASE_KEY,

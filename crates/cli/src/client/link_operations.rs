@@ -63,6 +63,24 @@ impl Client {
         parse(self.post(&path, &PrepareLink { action })?)
     }
 
+    pub fn rescue(
+        &self,
+        link: &LinkName,
+        body: &api_model::RescueLink,
+        dry_run: bool,
+    ) -> Response<api_model::RescueRow> {
+        let path = format!("{}/rescue{}", link.own_path(), Query::dry_run(dry_run));
+        parse(self.call(&Method::IdempotentPost(Some(json(body)?)), &path)?)
+    }
+
+    /// Returns `None` if the node that responds knows of no rescue.
+    pub fn latest_rescue(&self, link: &LinkName) -> Result<Option<Received<api_model::RescueRow>>, Failure> {
+        match self.get(&format!("{}/rescue", link.own_path())) {
+            Err(failure) if failure.error_code == Some(NOT_FOUND) => Ok(None),
+            response => parse(response?).map(Some),
+        }
+    }
+
     pub fn replace_copies(
         &self,
         link: &LinkName,

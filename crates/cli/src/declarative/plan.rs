@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use settings::link_keys::is_delay_lowered;
 use settings::link_keys::{
     self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, SCHEMA_SYNC_ENABLE, TOPIC_PREFIX,
 };
@@ -183,6 +184,9 @@ impl Plan {
                 .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have")
                 .or(ends_schema_sync
                     .then_some("the schema sync ends, and the destination's registry becomes writable"))
+                .or(is_delay_lowered(before, &link.configs).then_some(
+                    "a shorter deletion.delay.ms can delete records that only the mirrors still have",
+                ))
                 .or((!removed_exclusions(before, &link.configs).is_empty()).then_some(
                     "an exclusion ends, so the link copies topics or groups that it has left out",
                 ));

@@ -34,6 +34,14 @@ pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
     }
     fields.extend(row.manager.clone().map(|node| ("Manager", node)));
     fields.extend(operation::fields(row.operation.as_ref(), row.auto_create_ended));
+    fields.extend(row.rescue_state.as_ref().map(|state| ("Rescue", state.to_string())));
+    fields.extend(row.deletion_delay_ms.map(|delay_ms| match u64::try_from(delay_ms) {
+        Ok(delay_ms @ 1..) => (
+            "Deletions",
+            format!("delayed by {}", humantime::format_duration(std::time::Duration::from_millis(delay_ms))),
+        ),
+        _ => ("Deletions", "not delayed".to_owned()),
+    }));
     for LinkConfigRow { name, value, .. } in configs.iter().filter(|config| is_shown(row, config)) {
         let line = match filter_summary::of(name, value) {
             Some(summary) => format!("{name}: {summary}"),

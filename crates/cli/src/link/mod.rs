@@ -11,6 +11,7 @@ mod plan;
 mod prepare;
 mod recover;
 mod replace_copies;
+mod rescue;
 mod selection;
 mod sync_offsets;
 
@@ -20,6 +21,7 @@ use api_model::states::{ConfigSource, LinkError};
 use api_model::{AlterConfigs, LinkConfigRow, LinkRow, TaskRow};
 use clap::{Args, Subcommand};
 use settings::filter_summary;
+use settings::link_keys::{DELETION_DELAY_MS, is_delay_lowered};
 use settings::selection::removed_exclusions;
 use settings::validate::lookup::Owner;
 
@@ -144,8 +146,17 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep link replace-copies east-west --dry-run\n  \
                             lockstep link replace-copies east-west")]
     ReplaceCopies(replace_copies::Replace),
+    /// Bring deleted topics, records or the positions of groups back to the source, with equal offsets
+    ///
+    /// Without a selection, it lists what could be brought back. The standby loses nothing and stays closed to writers.
+    #[command(after_help = "Examples:\n  lockstep link rescue east-west\n  \
+                            lockstep link rescue east-west --topics orders --export saved\n  \
+                            lockstep link rescue east-west --groups billing --at 2027-01-04T09:10Z")]
+    Rescue(rescue::Rescue),
 }
 
+const SHORTER_DELAY: &str =
+    "The link keeps records that its source has deleted, and a shorter delay can delete them now";
 /// The two keys that together make a link delete ACLs that it did not create.
 const ACL_SYNC: [&str; 2] = ["acl.sync.enable", "acl.sync.mode"];
 
@@ -253,6 +264,7 @@ impl LinkCommand {
                 output::show(remote.output, &rows.json, || task_table(&rows))
             }
             Verb::Recover(recover) => recover.run(&remote, &client),
+            Verb::Rescue(rescue) => rescue.run(&remote, &client),
             Verb::ReplaceCopies(replace) => replace.run(&remote, &client),
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
             Verb::Pause(pause) => pause.run(&remote, &client, true),
@@ -294,6 +306,21 @@ impl Update {
                 input.warn(&preview.warnings);
                 let row = client.link(&link)?;
                 output::confirm(&deletes_acls_prompt(&row.destination_cluster), self.yes)?;
+            }
+        }
+        if !self.dry_run && !self.yes && body.data.iter().any(|change| change.name == DELETION_DELAY_MS.name)
+        {
+            let before =
+                client.link_configs(&link)?.body.into_iter().map(|row| (row.name, row.value)).collect();
+            let after = body
+                .data
+                .iter()
+                .filter_map(|change| Some((change.name.clone(), change.value.clone()?)))
+                .collect();
+            if is_delay_lowered(&before, &after)
+                && !client.rescue(&link, &Default::default(), true)?.topics.is_empty()
+            {
+                output::confirm(&format!("{SHORTER_DELAY}. Continue?"), false)?;
             }
         }
         let may_change_filters =

@@ -77,6 +77,15 @@ pub const ALERTS: Family = Family {
                 FOREIGN_WRITE, stop the other producer first.",
         },
         Code {
+            name: "LockstepDeletionDelayed",
+            meaning: "The source has deleted a topic or records, or has changed a config so that it deletes more.",
+            consequence: "The standby keeps those records for deletion.delay.ms. After that, they may be gone from both \
+                clusters.",
+            fix: "Run 'lockstep link rescue LINK' for the topics and their deadlines. After a mistake, add --topics. If the \
+                deletion was intended, wait, or run 'lockstep mirror clear-overrides TOPIC --link LINK --key \
+                deletion.delay.ms' for a running mirror and 'lockstep link replace-copies LINK' for recreated topics.",
+        },
+        Code {
             name: "LockstepMirrorStalled",
             meaning: "A partition has been STALLED or PARKED for 5 minutes.",
             consequence: "Its lag grows while Lockstep keeps retrying.",

@@ -143,7 +143,7 @@ pub fn kind_of(risk: RiskKind) -> ProblemKind {
         HeldForReaders LateStart RepartitionPurged NotChecked Behind RefusedConfig ActiveAtSource
         OffsetsNotOrdered OffsetsOld NotConsistent CutOld RecordsLeftOut SchemasNotSynced SchemaConflict
         SchemaRegistryNotWritable AccessLost MirrorWritable AccessNotCopied OutdatedAcls TopicSkipped RecoveryRecordNotWritten
-        GroupOffsetNotReverted UpstreamRisk TopicsHidden GroupsHidden
+        GroupOffsetNotReverted UpstreamRisk TopicsHidden GroupsHidden DeletionDelayed
     }
 }
 

@@ -107,17 +107,25 @@ table! {
         "The source does not have the topic of a mirror.",
         "The mirror keeps its records and gets no more. It can hold back the offsets of all groups until the source's \
          brokers confirm the deletion, which takes seconds.",
-        "If the topic was deleted, run 'lockstep mirror delete TOPIC --link LINK', which keeps the copy. If the \
+        "If the topic was deleted by mistake, 'lockstep link rescue LINK --topics TOPIC' brings it back. Otherwise run \
+         'lockstep mirror delete TOPIC --link LINK', which keeps the copy. If the \
          same topic returns, resume the mirror.";
     SourceTopicDeleted(Notice, None) in TopicNotMirrored:
         "The source has deleted a topic that auto-create mirrored.",
         "The copy stays at the destination, and holds nothing back.",
-        "If the deletion was an accident, 'lockstep mirror failover TOPIC --link LINK' makes the copy an ordinary \
-         topic. To have such copies deleted, set deleted.topic.retention.ms.";
+        "If the deletion was a mistake, 'lockstep link rescue LINK --topics TOPIC' brings the topic \
+         back. If it was intended, 'lockstep mirror delete TOPIC --link LINK --delete-topic' deletes the copy, and \
+         deleted.topic.retention.ms deletes all such copies.";
     SourceTopicRecreated(Error, HidesLoss) in TopicNotMirrored:
         "A source topic was deleted and created again, and the copy of the deleted topic has its mirror's name.",
         "A failover loses the new topic, and its clients find the old records.",
-        "To delete the old copies and mirror the new topics, run 'lockstep link replace-copies LINK'.";
+        "If the deletion was a mistake, 'lockstep link rescue LINK --topics TOPIC' brings the old topic back. To delete \
+         the old copies and mirror the new topics now, run 'lockstep link replace-copies LINK'.";
+    DeletionDelayed(Notice, None) in DeletionDelayed:
+        "The source deletes records through a shorter retention, another cleanup policy or DeleteRecords.",
+        "The mirror keeps those records for deletion.delay.ms. A failover meanwhile keeps them too.",
+        "If that was a mistake, put the source's configs back and run 'lockstep link rescue LINK --topics TOPIC'. If it \
+         was intended, 'lockstep mirror clear-overrides TOPIC --link LINK --key deletion.delay.ms' lets it follow now.";
     PossibleSuccessor(Warning, HidesLoss) in TopicNotMirrored:
         "The mirror of a selected topic was deleted, and the id that the topic had then is not known.",
         "Auto-create skips the name, although it may belong to a new topic.",

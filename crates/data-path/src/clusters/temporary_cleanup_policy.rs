@@ -103,8 +103,8 @@ pub fn show_original_configs(
     found: &mut BTreeMap<String, ConfigValue>,
 ) {
     let routes = catalog.routes();
-    if let Some(hop) = routes.previous_hop(link, source_topic) {
-        cleaning::show_originals(&hop.mirror.replaced_configs, found);
+    if let Some(holder) = routes.holder_of_configs(link, source_topic) {
+        cleaning::show_originals(&holder.replaced_configs, found);
     }
     let mut upstream = routes.mirrors_at(&link.source_cluster_id, source_topic).map(|hop| hop.mirror);
     let temporary = upstream.find(|mirror| is_in_effect(mirror, found));

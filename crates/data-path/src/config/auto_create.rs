@@ -46,11 +46,17 @@ pub fn needs_exact_name(link: &Link, topic: &str) -> bool {
 /// Returns the kept copies whose names auto-create needs for the mirrors of their successors.
 pub fn superseded_copies(link: &Link) -> impl Iterator<Item = &Arc<MirrorTopic>> {
     let filters = if link.kept_copies.is_empty() { None } else { filters_of(link) };
-    link.kept_copies.values().filter(move |copy| {
-        copy.has_successor()
-            && copy.is_routinely_deleted()
-            && filters.as_ref().is_some_and(|filters| filters.includes(&copy.source_topic))
-    })
+    link.kept_copies.values().filter(move |copy| needs_name(filters.as_ref(), copy))
+}
+
+pub fn is_superseded(link: &Link, copy: &MirrorTopic) -> bool {
+    needs_name(filters_of(link).as_ref(), copy)
+}
+
+fn needs_name(filters: Option<&Filters>, copy: &MirrorTopic) -> bool {
+    copy.has_successor()
+        && copy.is_routinely_deleted()
+        && filters.is_some_and(|filters| filters.includes(&copy.source_topic))
 }
 
 /// Returns the mirror that this link would create for a source topic, if another link between the same clusters has it.

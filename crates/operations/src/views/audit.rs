@@ -27,6 +27,10 @@ pub(crate) fn change_kind(change: &Change) -> EventKind {
         Change::SecretKeyRotated => EventKind::SecretKeyRotated,
         Change::RelayCreated { .. } => EventKind::RelayCreated,
         Change::RelayDeleted { .. } => EventKind::RelayDeleted,
+        Change::RecordsReplayed { .. } => EventKind::RecordsReplayed,
+        Change::DeletionDelayed { .. } => EventKind::DeletionDelayed,
+        Change::DelayEnded { .. } => EventKind::DelayEnded,
+        Change::GroupJumped { .. } => EventKind::GroupJumped,
         Change::TrialRequested { .. } => EventKind::TrialRequested,
     }
 }
@@ -48,7 +52,9 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         Change::GroupReset { link, group } => {
             with_message(with_link(row, link), format!("consumer group '{}'", group.escape_debug()))
         }
-        Change::TopicDeletionRequested { link, topic } | Change::ForeignConfigDismissed { link, topic } => {
+        Change::TopicDeletionRequested { link, topic }
+        | Change::ForeignConfigDismissed { link, topic }
+        | Change::DelayEnded { link, topic } => {
             EventRow { topic: Some(topic.to_string()), ..with_link(row, link) }
         }
         Change::OverridesCleared { link, topic, key } => {
@@ -63,9 +69,16 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         Change::AuthorityAdded { fingerprint } | Change::AuthorityRemoved { fingerprint } => {
             with_message(row, format!("authority {fingerprint}"))
         }
-        Change::OperationRequested { link, description } => {
+        Change::OperationRequested { link, description } | Change::GroupJumped { link, description } => {
             with_message(with_link(row, link), description.to_string())
         }
+        Change::RecordsReplayed { cluster, topic } => {
+            EventRow { cluster: Some(cluster.to_string()), topic: Some(topic.to_string()), ..row }
+        }
+        Change::DeletionDelayed { link, topic, cause } => with_message(
+            EventRow { topic: Some(topic.to_string()), ..with_link(row, link) },
+            cause.to_string(),
+        ),
         Change::SecretKeyRotated => row,
         Change::RelayCreated { relay } | Change::RelayDeleted { relay } => {
             with_message(row, format!("relay {relay}"))

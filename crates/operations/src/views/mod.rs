@@ -19,6 +19,7 @@ pub(crate) mod omissions;
 mod partitions;
 pub(crate) mod preparation;
 pub(crate) mod relays;
+pub(crate) mod rescue;
 pub(crate) mod split;
 pub mod stop_result;
 #[cfg(test)]
@@ -184,6 +185,8 @@ pub fn link(
         copy_progress: copy_progress::of(link, snapshot),
         manager: link.manager.named().map(|node| node_name(catalog, node)),
         auto_create_ended: link.operations.has_ended_auto_create,
+        deletion_delay_ms: link.defaulted.as_ref().map(|_| link.deletion_delay_ms()),
+        rescue_state: link.rescue.as_deref().map(rescue::state),
         active_active: catalog.routes().is_active_active(link),
         other_standbys: catalog
             .routes()

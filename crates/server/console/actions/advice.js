@@ -12,6 +12,7 @@ import { createMirror } from './create.js';
 import { changeSettings, deleteLink, setLinkPaused } from './links.js';
 import { deleteMirror, failOver, promote, resume } from './mirrors.js';
 import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink, revertLink } from './operations.js';
+import { rescueLink } from './rescue.js';
 
 /**
  * @typedef {{ link: Link, at: LinkAddress & { source: string }, topic: string, flags: Map<string, string> }} Subject
@@ -47,6 +48,7 @@ const STEPS = {
   'link failover': { step: ({ link }) => ({ label: 'Fail over link', open: () => failOverLink(link), fits: runningCount(link) > 0 }) },
   'link failback': { step: ({ link }) => ({ label: 'Fail back link', open: () => failBackLink(link), fits: stoppedCount(link) > 0 }) },
   'link revert': { step: ({ link }) => ({ label: 'Revert link', open: () => revertLink(link), fits: stoppedCount(link) > 0 }) },
+  'link rescue': { flags: ['topics'], step: ({ link }) => ({ label: 'Rescue', open: () => rescueLink(link) }) },
   'link promote': {
     flags: ['block-writes', 'reverse', 'cancel'],
     step({ link, flags }) {

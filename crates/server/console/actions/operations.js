@@ -22,7 +22,7 @@ const WAVE = { name: 'wave', label: 'Only this wave of topics (optional)',
   hint: 'Enter source topics or patterns, such as shop-*, payments. The link goes on for the others. By default, the whole link moves.' };
 const SKIPPED = { name: 'skip', label: 'Topics to skip this once (optional)', hint: 'Use this for topics in conflict. No setting changes.' };
 
-const parseNames = (text = '') => text.split(',').map(name => name.trim()).filter(Boolean);
+export const parseNames = (text = '') => text.split(',').map(name => name.trim()).filter(Boolean);
 /** @param {string[]} names */
 const skipFlag = names => names.length > 0 && ['--skip-topics', names.join(',')];
 

@@ -4,6 +4,7 @@
 /** @import { Link, Operation } from '../types.js' */
 import { advice, fixesOf } from '../actions/advice.js';
 import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink, revertLink } from '../actions/operations.js';
+import { rescueLink } from '../actions/rescue.js';
 import { get, poll } from '../api.js';
 import { departures, runningCount, sourceOf, stageOf, stoppedCount } from '../stage.js';
 import { h } from '../ui/dom.js';
@@ -59,6 +60,7 @@ export function operationButtons(link, successor) {
     canFailBack && change('operator', 'Fail back link', () => failBackLink(link), recommended === 'failback' ? 'primary' : ''),
     (stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'REVERT'))
       && change('operator', 'Revert link', () => revertLink(link), recommended === 'revert' ? 'primary' : ''),
+    (isMirroring || !link.operation) && change('operator', 'Rescue', () => rescueLink(link)),
     isMirroring && change('operator', 'Promote link', () => promoteLink(link)),
     failOver,
   ];

@@ -3,6 +3,7 @@
 import { fixesOf } from '../actions/advice.js';
 import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
+import { rescueCard } from '../actions/rescue.js';
 import { linkAt, poll } from '../api.js';
 import { runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
@@ -57,6 +58,7 @@ export function linkPage(at, tab = 'topics') {
     h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection)),
     copyCard(link.fresh?.copy_progress),
     operationCard(row),
+    rescueCard(row),
     h('div.stack', problemNotices(besideChecklist(row), fixesOf(row))),
     loaded(history, data => charts(data, row)),
     card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, tabs.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),

@@ -143,6 +143,7 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::link_operation::failback))
         .routes(routes!(routes::link_operation::revert))
         .routes(routes!(routes::kept_copies::replace))
+        .routes(routes!(routes::rescue::start, routes::rescue::get))
         .routes(routes!(routes::recovery::list))
         .routes(routes!(routes::recovery::recover))
         .routes(routes!(routes::replay::replay))

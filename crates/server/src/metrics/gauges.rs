@@ -90,6 +90,18 @@ pub fn render(
         for topic in missing.flat_map(|finding| &finding.topics.first) {
             gauges.set(table::SOURCE_TOPIC_MISSING, [labels[0], labels[1], topic], 1.0);
         }
+        for mirror in link.mirrors.values().chain(link.kept_copies.values()) {
+            // A copy outlasts its delay, and a running mirror keeps its series until it has followed.
+            let is_waiting =
+                |deadline_ms: &i64| mirror.source_deletion.is_none() || *deadline_ms > snapshot.taken_at_ms;
+            if let Some(deadline_ms) = link.deletion_deadline_ms(mirror).filter(is_waiting) {
+                gauges.set(
+                    table::DELETION_DEADLINE,
+                    [labels[0], labels[1], &mirror.name],
+                    deadline_ms as f64 / 1_000.0,
+                );
+            }
+        }
         for task in views::task_names(link) {
             let state = views::task(task, link, observed.as_ref()).state;
             let labels = [labels[0], labels[1], task, state.name()];

@@ -21,6 +21,8 @@ declare_metrics! {
         "1 if the opposite link has taken over all topics in a failback or reversal, and 0 otherwise.";
     SOURCE_TOPIC_MISSING: Gauge("lockstep_mirror_source_topic_missing", Boolean, [link, cluster, topic])
         "1 if the source does not have the topic of a mirror. Other mirrors have no series.";
+    DELETION_DEADLINE: Gauge("lockstep_deletion_deadline_timestamp_seconds", Seconds, [link, cluster, topic])
+        "The time at which the delay of a deletion ends. A topic has a series only during such a delay.";
     LINK_LOSS: Gauge("lockstep_link_failover_loss_offsets", Offsets, [link, cluster])
         "Offsets that a failover of the whole link would lose. A loss that is not exact has no series.";
     LINK_LOSS_MIN: Gauge("lockstep_link_failover_loss_min_offsets", Offsets, [link, cluster])

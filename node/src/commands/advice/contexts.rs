@@ -44,6 +44,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("/links.rs", &["link describe"]),
     ("/failback", &["link failback"]),
     ("/failback/revert", &["link revert"]),
+    ("/rescue", &["link rescue"]),
     ("/promotion", &["link promote"]),
     ("views/link_operation/", &["link promote"]),
     ("codes/src/problems/", &["link failover", "link promote", "mirror failover", "mirror promote"]),

@@ -77,7 +77,7 @@ fn prefix_fillers_leave_undated_records_alone(fixture: &mut LinkFixture) -> Resu
     let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
     let topics = ["undated", "undated-latest"];
     // A prefix this short would otherwise get markers.
-    fixture.node.set_link_configs(LINK, &[("gap.fill.markers.max", "0")])?;
+    fixture.node.set_link_configs(LINK, &[("gap.fill.markers.max", "0"), ("deletion.delay.ms", "0")])?;
     for topic in topics {
         create_topic(&east, topic, 1, &[("retention.ms", "-1")])?;
         write(fixture, topic, 1_000, NO_TIMESTAMP)?;

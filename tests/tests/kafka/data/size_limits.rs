@@ -72,6 +72,7 @@ fn outgrow(fixture: &mut LinkFixture) -> Result<()> {
 
 fn follow_the_source(fixture: &mut LinkFixture) -> Result<()> {
     let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
+    fixture.node.set_link_configs(LINK, &[("deletion.delay.ms", "0")])?;
     // The cleaner would merge the new segments into the first, which retention then never reaches.
     set_topic_config(&east, TOPIC, "cleanup.policy", "delete")?;
     let mut keys = 0..;

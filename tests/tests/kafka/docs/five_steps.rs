@@ -29,7 +29,7 @@ const PRODUCER_GRANT: &str = "ALLOW User:shop WRITE TOPIC LITERAL orders *";
 const BLOCK: &str = "DENY User:* WRITE TOPIC LITERAL sensors *";
 
 /// Returns the command lines of a section of the README, without their comments.
-fn commands<const N: usize>(heading: &str) -> Result<[String; N]> {
+pub(super) fn commands<const N: usize>(heading: &str) -> Result<[String; N]> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))?;
     let section =
         page.split("\n## ").find(|section| section.starts_with(heading)).context("no such section")?;

@@ -4,4 +4,5 @@ mod bystanders;
 pub(crate) mod console;
 pub(crate) mod demo;
 mod five_steps;
+mod mistakes;
 pub(crate) mod walkthroughs;

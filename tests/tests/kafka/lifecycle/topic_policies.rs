@@ -99,6 +99,7 @@ fn only_refused_keys_are_left_out(fixture: &Fixture) -> Result<()> {
 
 fn capped_retention_needs_a_choice(fixture: &Fixture) -> Result<()> {
     const TOPIC: &str = "capped";
+    fixture.cli(&format!("link update {LINK} --config deletion.delay.ms=0 --yes"))?;
     create_topic(&fixture.east, TOPIC, 1, &[FOREVER])?;
     let create = format!("mirror create {TOPIC} --link {LINK}");
     let choice = format!("--config retention.ms={WEEK}");

@@ -67,6 +67,7 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
     let mut node = Node::bootstrap("node-1", parent)?;
     create_mirror(&node, &east, &west, LINK, TOPIC)?;
     wait_active(&node, TOPIC)?;
+    node.set_link_configs(LINK, &[("deletion.delay.ms", "0")])?;
     expect(&west, &[("retention.ms", "7200000"), ("compression.type", "producer")])?;
 
     set_topic_config(&east.bootstrap(), TOPIC, "retention.ms", "3600000")?;

@@ -197,7 +197,11 @@ impl<'a> Draft<'a> {
 
     /// Returns the new source's configs without a running mirror's temporary values.
     pub fn new_values(&self) -> Values {
-        let values = topic::values(&self.new.configs);
+        let mut values = topic::values(&self.new.configs);
+        // The reverted mirror goes on with its delays, so these values must not become overrides.
+        if self.route.is_revert() && self.route.stopped.delayed.source_configs.is_some() {
+            values.extend(topic::delay::kept(self.route.back, self.route.stopped, &values));
+        }
         if !self.is_running() {
             return values;
         }
@@ -358,7 +362,7 @@ impl<'a> Draft<'a> {
 }
 
 /// Returns the topic-level configs that are neither synced nor held. The restored topic is created with them.
-fn own_configs(found: BTreeMap<String, ConfigValue>, back: &Link) -> BTreeMap<String, String> {
+pub(crate) fn own_configs(found: BTreeMap<String, ConfigValue>, back: &Link) -> BTreeMap<String, String> {
     let include = settings::topic::synced_topic_configs(&back.configs);
     let is_kept = |key: &str| {
         !include.contains(key)

@@ -7,7 +7,7 @@
 
 mod divergence_point;
 pub mod divergent;
-mod draft;
+pub(super) mod draft;
 mod inverted_link;
 mod overlaps;
 pub mod revert;

@@ -232,7 +232,7 @@ pub(crate) async fn groups_of_topics(
     read_groups(Side::Destination, destination, topics, None).await
 }
 
-async fn read_groups(
+pub(crate) async fn read_groups(
     side: Side,
     client: &Client,
     topics: &BTreeSet<Arc<str>>,

@@ -9,6 +9,7 @@ use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffsets;
+use offset_rules::history::Snapshot;
 use offset_rules::own_readers::Copies;
 use offset_rules::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
 use offset_rules::settings::OffsetSettings;
@@ -181,7 +182,18 @@ impl Round<'_> {
                 Box::pin(removal::remove(context, link, self.gate(), due)).await;
             }
         }
+        if reading.groups.is_complete {
+            self.publish(reading.positions, cache);
+        }
         Ok(())
+    }
+
+    /// Leaves out the topics with an error, whose positions may belong to a recreated topic.
+    fn publish(&self, positions: Positions, cache: &GroupCache) {
+        let read = self.mirrors.iter().filter(|mirror| !cache.failed_topics.contains(&mirror.name));
+        let topics = read.map(|mirror| (mirror.source_topic.clone(), mirror.destination_topic_id)).collect();
+        let snapshot = Snapshot { at_ms: self.context.clusters.now_ms(), positions, topics };
+        *self.context.locks.source_positions.lock() = Some(Arc::new(snapshot));
     }
 
     fn mirrors_without(&self, topic_errors: &[Problem]) -> Vec<&Arc<MirrorTopic>> {

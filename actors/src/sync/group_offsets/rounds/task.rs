@@ -85,6 +85,7 @@ impl LinkTask for OffsetSync {
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let Some(settings) = OffsetSettings::of(&link.configs) else {
             self.state = None;
+            context.locks.source_positions.lock().take();
             context.registry.set_group_states(&link.id, GroupStates::default());
             context.locks.group_sync_error().send_replace(None);
             context.locks.share_group_remark.lock().take();

@@ -156,7 +156,7 @@ pub(super) fn first_error(errors: Vec<Problem>) -> Result<(), String> {
 }
 
 /// Returns a cluster's brokers, and its groups that have members.
-pub(super) async fn members(
+pub(crate) async fn members(
     side: Side,
     client: &Client,
 ) -> Result<(kafka::Metadata, BTreeMap<String, Subscription>), String> {

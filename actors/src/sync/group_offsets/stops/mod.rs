@@ -8,7 +8,7 @@
 //! - `cut` reads and commits the offsets of consistent cuts.
 //! - `revert` undoes the commits that groups have made at the destination since a stop.
 
-mod affected;
+pub(super) mod affected;
 pub mod ahead;
 mod attempt;
 pub(crate) mod cut;

@@ -351,6 +351,10 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordRevocations { link: LinkId("l".into()), acls: vec![catalog::write_blocks::blocking_acl(&"t".into())], expects_own_grant: true },
         Action::KeepUsers { link: LinkId("l".into()), users: ["User:a".into()].into() },
         Action::RecordGuests { link: LinkId("l".into()), added: vec!["t".into()], removed: vec!["u".into()], is_complete: true },
+        Action::RecordDelays { link: LinkId("l".into()), updates: vec![catalog::delay::DelayUpdate { topic: "t".into(), producer: None, source_topic_id: catalog::TopicId([1; 16]), delayed: catalog::delay::Delayed { revision: 2, purges: vec![catalog::delay::Purge { began_at_ms: 3, at_ms: 4, ranges: [(0, 5..6)].into(), is_accepted: false }], ..Default::default() }, cause: Some("c".into()) }] },
+        Action::RecordJumps { link: LinkId("l".into()), jumps: vec!["j".into()] },
+        Action::RequestRescue { link: LinkId("l".into()), command: catalog::rescue::RescueCommand::Block(vec!["t".into()]) },
+        Action::AdvanceRescue { link: LinkId("l".into()), number: 1, step: catalog::rescue::RescueStep::Open("t".into()) },
     ]
 }
 

@@ -11,11 +11,11 @@ const CONFLICT: u32 = 409;
 /// The maximum number of exports after the first. Each saves only what is new, so it is short.
 const ADDITIONS_MAX: usize = 5;
 
-pub(super) type Counted = BTreeMap<String, Vec<[i64; 4]>>;
+pub(crate) type Counted = BTreeMap<String, Vec<[i64; 4]>>;
 
 /// Saves the records of `deletions`, and starts the failback with consent for those alone. If the node refuses because
 /// the destination has lost more records meanwhile, it saves these too and tries again.
-pub(super) fn save_and_start<T>(
+pub(crate) fn save_and_start<T>(
     mut deletions: Vec<TopicDeletion>,
     mut save: impl FnMut(&[TopicDeletion]) -> Result<(), Failure>,
     mut start: impl FnMut(Counted) -> Result<T, Failure>,

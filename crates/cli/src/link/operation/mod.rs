@@ -4,7 +4,7 @@
 pub mod block;
 mod consent;
 mod ends;
-mod export;
+pub(super) mod export;
 mod outcomes;
 mod report;
 #[cfg(test)]

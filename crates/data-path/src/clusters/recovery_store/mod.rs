@@ -4,11 +4,12 @@
 mod creation;
 mod error;
 mod layout;
+pub mod positions;
 mod topic;
 
 use std::time::Duration;
 
-use catalog::ownership::{LinkOwnership, RECORD_PREFIX, Takeover};
+use catalog::ownership::{LinkOwnership, Takeover, recorded_link};
 use catalog::{Link, LinkId};
 use futures_util::future::BoxFuture;
 use kafka::Client;
@@ -35,8 +36,7 @@ type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 /// Returns the links that have a recovery topic which the client may see.
 pub async fn list(client: &Client) -> Result<Vec<LinkId>, StoreError> {
     let metadata = client.metadata(None).await?;
-    let ids = metadata.topics.keys().filter_map(|name| name.strip_prefix(RECORD_PREFIX));
-    Ok(ids.map(|id| LinkId(id.into())).collect())
+    Ok(metadata.topics.keys().filter_map(|name| recorded_link(name)).collect())
 }
 
 /// Returns the newest complete record, or `None` if the topic is missing or empty.
@@ -126,7 +126,11 @@ pub fn remove<'a>(client: &'a Client, link: &'a Link, now_ms: i64) -> StoreFutur
         }
         let Some(topic) = RecoveryTopic::find(client, &link.id).await? else { return Ok(()) };
         let generation = link.ownership.generation;
-        match check_not_taken(&topic, generation).await {
+        let claimed = check_not_taken(&topic, generation).await;
+        if claimed.is_ok() {
+            positions::remove(client, &link.id).await?;
+        }
+        match claimed {
             Ok(0) => match topic.delete().await {
                 Err(error) if is_deletion_refused(&error) => {
                     tracing::warn!(link = %link.name, %error, "the recovery topic cannot be deleted, so Lockstep empties it");

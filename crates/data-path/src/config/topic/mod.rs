@@ -12,6 +12,7 @@
 
 pub mod age_limit;
 pub mod cleaning;
+pub mod delay;
 pub mod durability;
 pub mod foreign;
 pub mod inherited;

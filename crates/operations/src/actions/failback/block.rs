@@ -7,6 +7,7 @@ use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::write_block;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
+use catalog::rescue::RescueCommand;
 use catalog::whereabouts::Side;
 use catalog::write_blocks::BlockState;
 use catalog::{Action, Catalog, Feature, Link};
@@ -34,6 +35,7 @@ pub(super) struct Blocker<'a> {
     catalog: &'a Catalog,
     link: &'a Link,
     side: Side,
+    is_rescue: bool,
     pub cluster: String,
 }
 
@@ -43,12 +45,21 @@ impl<'a> Blocker<'a> {
             Side::Source => source_name(catalog, link),
             Side::Destination => link.destination.to_string(),
         };
-        Self { api, catalog, link, side, cluster }
+        Self { api, catalog, link, side, is_rescue: false, cluster }
+    }
+
+    /// A rescue blocks the source topics of running mirrors and of kept copies.
+    pub fn for_rescue(api: &'a Api, catalog: &'a Catalog, link: &'a Link) -> Self {
+        Self { is_rescue: true, ..Self::new(api, catalog, link, Side::Source) }
     }
 
     /// Returns the command that lifts the blocks.
     pub fn cancellation(&self) -> String {
-        let verb = if self.side == Side::Source { "failback" } else { "revert" };
+        let verb = match self.side {
+            _ if self.is_rescue => "rescue",
+            Side::Source => "failback",
+            Side::Destination => "revert",
+        };
         format!("lockstep link {verb} {} --cluster {} --cancel", self.link.name, self.link.destination)
     }
 
@@ -65,7 +76,7 @@ impl<'a> Blocker<'a> {
 
     /// Returns the name that the mirror's topic has in this cluster.
     fn name_of(&self, mirror: &str) -> Option<&'a Arc<str>> {
-        Some(self.link.mirrors.get(mirror)?.topic_at(self.side))
+        Some(self.link.mirror_or_copy(mirror)?.topic_at(self.side))
     }
 
     fn names_of(&self, topics: &Topics) -> Vec<Arc<str>> {
@@ -157,6 +168,12 @@ impl<'a> Blocker<'a> {
 
     fn command(&self, topics: &Topics, is_blocked: bool) -> Action {
         let topics = topics.iter().cloned().collect();
+        if self.is_rescue && is_blocked {
+            return Action::RequestRescue {
+                link: self.link.id.clone(),
+                command: RescueCommand::Block(topics),
+            };
+        }
         Action::SetDeletionBlocks { link: self.link.id.clone(), side: self.side, topics, is_blocked }
     }
 

@@ -52,12 +52,22 @@ impl<'a> Consent<'a> {
 
     /// Checks that the request allows every deletion of records that only `cluster` holds.
     pub fn check(&self, deletions: &[TopicDeletion], kind: OperationKind, cluster: &str) -> ApiResult<()> {
+        self.check_as(kind.name(), deletions, kind == OperationKind::Revert, cluster)
+    }
+
+    pub fn check_as(
+        &self,
+        command: &str,
+        deletions: &[TopicDeletion],
+        is_revert: bool,
+        cluster: &str,
+    ) -> ApiResult<()> {
         let refused: Vec<_> = deletions.iter().filter(|deletion| !self.allows(deletion)).collect();
         if refused.is_empty() {
             return Ok(());
         }
         let offsets: i64 = refused.iter().map(|deletion| deletion.offsets).sum();
-        let names = refused.iter().map(|deletion| deletion.deleted_name(kind == OperationKind::Revert));
+        let names = refused.iter().map(|deletion| deletion.deleted_name(is_revert));
         let topics = text::named("topic", names, MESSAGE_NAMES_MAX);
         let fix = match self.counts.is_empty() {
             true => "save them with --export DIR (counted_offsets), or give them up with --discard (discard)",
@@ -67,8 +77,7 @@ impl<'a> Consent<'a> {
             }
         };
         Err(ApiError::conflict(format!(
-            "the {} would delete {offsets} offsets of {topics} that only cluster '{cluster}' holds; {fix}",
-            kind.name()
+            "the {command} would delete {offsets} offsets of {topics} that only cluster '{cluster}' holds; {fix}"
         )))
     }
 }

@@ -7,6 +7,7 @@
 //!   topic's outcome from `topics`.
 //! - `reversal` and `restore` fail back single mirrors, with the steps of `mirrors`. `restore` also exports what it would
 //!   delete.
+//! - `rescue` restores source topics from mirrors that have not stopped, and from kept copies.
 //! - `closing` decides how a topic is kept unchanged before its deletion. It gets a `block`, or must be `quiet`. `guard`
 //!   takes those steps between the plans of a whole link.
 //! - `way_back` says what the reverse link carries besides the mirrors, and what it leaves.
@@ -26,6 +27,7 @@ mod mirrors;
 mod needs;
 mod quiet;
 pub(super) mod read;
+pub mod rescue;
 pub mod restore;
 mod reversal;
 pub mod reverse_link;

@@ -78,6 +78,8 @@ impl Replay {
         if !self.acknowledged.is_empty() || !self.restored.is_empty() {
             let Place { cluster, at } = &self.place;
             self.api.log_replay(&cluster.name, at, self.acknowledged.len(), self.restored.len());
+            // The caller needs the result of the append more than the error of its event, which the log has.
+            let _ = self.api.record_replay(&cluster.name, &at.topic).await;
         }
         let counts = result.map_err(|failure| self.place.explain(failure))?;
         Ok(ReplayedRecords { counts, compared_until: self.compared_until.unwrap_or(0), others: self.others })

@@ -1,8 +1,10 @@
 //! Proposes changes in the name of the caller, and writes their log lines.
 
+use std::sync::Arc;
+
 use catalog::audit::Change;
-use catalog::events::EventKind;
-use catalog::{Action, Outcome};
+use catalog::events::{Event, EventKind, Initiator};
+use catalog::{Action, Feature, Outcome};
 use consensus::SubmitError;
 use kafka::api::fetch::TopicPartition;
 use peers::pki::authority::fingerprint;
@@ -12,6 +14,9 @@ use crate::api::Api;
 use crate::caller::Caller;
 use crate::error::ApiResult;
 use crate::views::events::describe;
+
+/// The requests of one replay share an event for this long.
+const REPLAY_EVENT_INTERVAL_MS: i64 = 600_000;
 
 impl Api {
     /// Proposes `action` with the name of the caller's key, and logs the result. `note` is a further change
@@ -50,6 +55,25 @@ impl Api {
         let request = self.catalog().catalog.audited_request(self.consensus.node_id(), key, None, action);
         self.consensus.submit(request).await?;
         Ok(())
+    }
+
+    /// Records that the caller replays records into a topic, unless a recent event says so.
+    pub(crate) async fn record_replay(&self, cluster: &Arc<str>, topic: &Arc<str>) -> ApiResult<()> {
+        let change = Change::RecordsReplayed { cluster: cluster.clone(), topic: topic.clone() };
+        let (applied, since_ms) = (self.catalog(), self.clock.now_ms() - REPLAY_EVENT_INTERVAL_MS);
+        let is_same = |event: &&Arc<Event>| {
+            let key = if let Initiator::Key { name, .. } = &event.initiator { Some(name) } else { None };
+            matches!(&event.kind, EventKind::Change(recorded) if *recorded == change)
+                && key == self.caller.name.as_ref()
+        };
+        let latest = applied.catalog.audit.changes.iter().rfind(is_same);
+        // An older node cannot read the event, so until its upgrade there is only the log.
+        if latest.is_some_and(|event| event.at_ms > since_ms)
+            || !applied.catalog.supports(Feature::SafeDefaults)
+        {
+            return Ok(());
+        }
+        self.record_change(change).await
     }
 
     /// Logs the writes of one request of a replay. A large replay has too many requests for an event each.

@@ -101,6 +101,8 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:promote", Key(Operator, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:failback", Key(Operator, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:revert", Key(Operator, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/rescue", Key(Viewer, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/rescue", Key(Operator, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/copies:replace", Key(Operator, Cluster)),
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/preparation", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/preparation", Key(Operator, Cluster)),

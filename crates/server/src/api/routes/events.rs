@@ -33,6 +33,10 @@ pub struct EventsQuery {
     node: Option<String>,
     /// Returns only the changes and the refused attempts of the API key with this name, or of the user `oidc:NAME`.
     key: Option<String>,
+    /// Returns only events from this time on, in milliseconds since 1970.
+    since_ms: Option<i64>,
+    /// Returns only events up to this time, in milliseconds since 1970.
+    until_ms: Option<i64>,
     /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
     #[param(minimum = 1, maximum = 1000)]
     page_size: Option<usize>,
@@ -117,7 +121,8 @@ impl EventsQuery {
         };
         let initiated_by_node =
             row.asked_by == EventInitiator::Node && matches_filter(&self.node, &row.asked_at);
-        matches_filter(&self.cluster, &row.cluster)
+        (self.since_ms.unwrap_or(i64::MIN)..=self.until_ms.unwrap_or(i64::MAX)).contains(&row.time_ms)
+            && matches_filter(&self.cluster, &row.cluster)
             && matches_filter(&self.link, &row.link)
             && matches_filter(&self.topic, &row.topic)
             && matches_filter(&self.key, &row.key)

@@ -27,6 +27,7 @@ pub(crate) mod preparation;
 pub(crate) mod recovery;
 pub(crate) mod relays;
 pub(crate) mod replay;
+pub(crate) mod rescue;
 pub(crate) mod secret_keys;
 pub(crate) mod session;
 pub(crate) mod topics;

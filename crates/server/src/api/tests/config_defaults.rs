@@ -61,6 +61,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         (
             link_keys::DELETED_TOPIC_RETENTION_MS.number(configs),
             link_keys::DELETED_TOPIC_MAX_PERCENT.number(configs),
+            (link.deletion_delay_ms(), link.follows_early_deletions()),
         ),
         (
             [link_keys::CLIENT_WRITES_FIRST, link_keys::SOURCE_CLIENTS_FIRST]

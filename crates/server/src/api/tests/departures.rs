@@ -142,7 +142,7 @@ fn series(scrape: &str) -> BTreeSet<&str> {
 async fn the_series_of_deleted_subjects_end_and_idle_ones_keep_their_values() {
     let recorder = Recorder::default();
     let _recorder = metrics::set_default_local_recorder(&recorder);
-    let site = Site::start(&recorder, json!([])).await;
+    let site = Site::start(&recorder, json!([{"name": "deletion.delay.ms", "value": "0"}])).await;
     let during = site.wave(0, 2).await;
     assert_eq!(check_declared(&during), Ok(()));
     for start in [
@@ -194,6 +194,7 @@ fn bytes_kept_after(waves: usize) -> i64 {
         let end = Instant::now() + 32 * MINUTE;
         let configs = json!([
             {"name": "deleted.topic.retention.ms", "value": "0"},
+            {"name": "deletion.delay.ms", "value": "0"},
             {"name": "deleted.topic.delete.max.percent", "value": "100"},
         ]);
         let site = Site::start(&recorder, configs).await;

@@ -70,6 +70,7 @@ async fn a_deletion_during_an_outage_is_reported_unless_the_retention_explains_i
     // The test's records have a timestamp in 1970.
     for (retention_ms, is_early) in [("-1", true), ("9000000000000", true), ("3000000000000", false)] {
         let node = TestNode::mirroring().await;
+        node.set_config(catalog::Link::DELETION_DELAY_KEY, "0").await;
         let path = format!("{MIRRORS}/orders");
         node.east()
             .with(|state| state.configure_topic("orders", "retention.ms", retention_ms))

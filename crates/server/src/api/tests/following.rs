@@ -95,7 +95,7 @@ async fn each_trip_brings_back_the_groups_and_topics_that_the_original_selects()
     assert!(returns(&node, "third", 4).await && !returns(&node, "second", 5).await);
     // This sync could delete records that east has never given away, and only a plan protects them.
     update(&node, OUT, json!({"data": [{"name": LOG_STARTS, "value": "true"}]})).await;
-    assert!(!back(&node.catalog()).configs.contains_key(LOG_STARTS));
+    assert_eq!(back(&node.catalog()).configs[LOG_STARTS], "delayed");
     go_home(&node).await;
 
     update(&node, OUT, json!({"selection": {"groups": ["fourth"]}})).await;

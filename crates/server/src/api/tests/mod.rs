@@ -30,6 +30,7 @@ mod layouts;
 mod link_clients;
 mod link_deletion;
 mod mirror_actions;
+mod mistakes;
 mod moved_addresses;
 mod never_copied;
 mod offset_expiry;

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 75] = [
+const ROUTES: [&str; 77] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -67,6 +67,8 @@ const ROUTES: [&str; 75] = [
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:promote",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failback",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:revert",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/rescue",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/rescue",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/copies:replace",
     "GET /lockstep/v1/clusters/{cluster}/recovery-records",
     "POST /lockstep/v1/clusters/{cluster}/recovery-records:recover",

@@ -73,6 +73,7 @@ async fn a_config_that_is_set_after_a_failover_comes_home() {
 async fn a_paused_mirror_follows_only_a_raised_retention() {
     for pauses_link in [false, true] {
         let node = TestNode::mirroring().await;
+        node.set_config(Link::DELETION_DELAY_KEY, "0").await;
         set(node.east(), "retention.ms", "100000000");
         sleep(ROUNDS).await;
         match pauses_link {

@@ -37,7 +37,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         | OffsetsOld | SchemaSyncFailed | SchemaSyncOff => Shown::OnLink,
         PossibleApplicationState | SchemaSyncAffectsStop | NewestSchemasNotAwaited => Shown::InForecast,
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
-        SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
+        SourceTopicRecreated | PurgesNotFollowed | DeletionDelayed => Shown::OnLink,
         LinkTaken | UpstreamRisk | MirrorWritable | ClientsMoved | MirrorReturns => Shown::OnLink,
         OtherStandbyAhead => Shown::InForecast,
         TransactionOpen | TransactionStuck => Shown::OnLink,
@@ -207,6 +207,15 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
         }),
         PurgesNotFollowed => world.each_mirror(|mirror| {
             mirror.source_topic = format!("{}-subscription-response-topic", mirror.name).into();
+        }),
+        DeletionDelayed => world.each_mirror(|mirror| {
+            let purge = catalog::delay::Purge {
+                began_at_ms: 0,
+                at_ms: 0,
+                ranges: [(0, 0..5)].into(),
+                is_accepted: false,
+            };
+            Arc::make_mut(&mut mirror.delayed).purges.push(purge);
         }),
         MirrorNotReady => world.each_mirror(|mirror| mirror.producer = None),
         MirrorFailed => fail(world, MirrorError::RetentionGap),

@@ -17,6 +17,7 @@ mod ledger;
 mod life;
 mod local;
 mod lost_fleet;
+mod mistakes;
 mod moves;
 pub mod names;
 mod operator;
@@ -196,7 +197,7 @@ impl Company {
             Step::Failover(_) | Step::Promote { .. } | Step::Check => !self.is_stopped,
             Step::ReadOnly(_) | Step::Drill { .. } | Step::Wave { .. } => !self.is_stopped,
             Step::ReversedWave(_) => !self.is_stopped && !self.past.wants_consistent_cuts,
-            Step::Chain => !self.is_stopped,
+            Step::Chain | Step::Mistakes => !self.is_stopped,
             // The recovery knows only the links between east and west.
             Step::LoseFleet { .. } => !self.is_stopped && self.old_fleet.is_none() && self.hub_site.is_none(),
             Step::Failback { .. } | Step::BlockingFailback => self.is_stopped,
@@ -246,6 +247,7 @@ impl Company {
             Step::Wave { prefix, returns } => self.move_wave(prefix, returns),
             Step::ReversedWave(prefix) => self.reverse_wave(prefix),
             Step::Chain => self.fail_over_a_chain(),
+            Step::Mistakes => self.make_and_undo_mistakes(),
             Step::LoseFleet { with_source } => self.lose_fleet(with_source),
             Step::Check => self.check(),
         }

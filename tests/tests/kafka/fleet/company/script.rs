@@ -134,6 +134,8 @@ pub enum Step {
     ReversedWave(Name),
     /// Mirrors the standby to south, and fails that link over while the first one lags.
     Chain,
+    /// Empties topics in different ways, and rescues them while the node is killed.
+    Mistakes,
     /// A new fleet recovers the links, and fails over if the source is lost too. The old fleet then returns.
     LoseFleet {
         with_source: bool,
@@ -150,6 +152,7 @@ pub struct Generator {
     /// The number of moves in the whole script.
     moves: usize,
     reverses_a_wave: bool,
+    makes_mistakes: bool,
 }
 
 impl Generator {
@@ -192,6 +195,7 @@ impl Generator {
             past,
             moves,
             reverses_a_wave: seed % 3 == 2,
+            makes_mistakes: seed % 3 == 1,
         }
     }
 
@@ -201,6 +205,9 @@ impl Generator {
         steps.extend(self.rare_days(DAYS - self.moves));
         if self.reverses_a_wave {
             steps.extend([Step::ReversedWave(pick(&mut self.rng, &WAVES)), Step::Check]);
+        }
+        if self.makes_mistakes {
+            steps.extend([Step::Mistakes, Step::Check]);
         }
         if self.past.third == Some(Third::ChainEnd) {
             steps.push(Step::Chain);

@@ -22,7 +22,8 @@ const READ_ACLS: [&str; 3] = [
 
 pub fn check_topic_configs(fixture: &mut Fixture) -> Result<()> {
     const KEY: &str = "retention.ms";
-    const SOURCE_VALUE: &str = "172800000";
+    // A shorter retention would wait for the link's delay.
+    const SOURCE_VALUE: &str = "1728000000";
     let has_source_value = || {
         let configs = own_topic_configs(&fixture.destination(), CODECS)?;
         ensure!(configs.get(KEY).is_some_and(|value| value == SOURCE_VALUE), "it has {configs:?}");

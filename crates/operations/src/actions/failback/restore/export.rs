@@ -8,12 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use catalog::failback::FailbackMode;
 use catalog::{Catalog, Link};
 
+use crate::actions::failback::rescue::may_have_more;
 use crate::actions::failback::reverse_link;
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 
-/// Reads records from the source topic of a stopped mirror, starting at `offset`.
+/// Reads records from the source topic of a stopped mirror, or of one that a rescue can take, starting at `offset`.
 pub async fn divergent_records(
     api: &Api,
     cluster: &str,
@@ -26,9 +27,12 @@ pub async fn divergent_records(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     api.caller.require_source(&applied.catalog, link)?;
-    let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
+    let stopped = link.mirror_or_copy(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
     let source = reverse_link::writable_source(&applied.catalog, link)?;
-    stopped.stopped()?;
+    // A rescue exports too.
+    if stopped.source_deletion.is_none() && !may_have_more(stopped) {
+        stopped.stopped()?;
+    }
     // The read needs only the registered source, so an export can precede the creation of the reverse link.
     let back = &Link {
         source: Some(link.destination.clone()),

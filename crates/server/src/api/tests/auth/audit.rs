@@ -307,6 +307,10 @@ async fn every_changing_route_leaves_an_event_and_a_log_line_with_the_key() {
     audited.replace_a_copy().await;
     // A recovery needs the record of another fleet, so its test on Kafka checks the event.
     audited.checked.push(format!("POST {CLUSTERS}/west/recovery-records:recover"));
+    // A rescue needs a running engine, so `mistakes::rescue` checks its event.
+    audited.checked.push(format!("POST {CLUSTERS}/west/links/east-west/rescue"));
+    // `replay` checks the event of a replay, and a digest changes nothing.
+    audited.checked.extend(["replay", "digest"].map(|verb| format!("POST {CLUSTERS}/west/records:{verb}")));
     let token_secret = audited.change_fleet().await;
 
     let description = serde_json::to_value(crate::api::openapi::describe()).unwrap();

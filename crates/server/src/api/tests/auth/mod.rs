@@ -53,14 +53,14 @@ fn access_control(flags: &[&str]) -> anyhow::Result<AccessControl> {
 }
 
 /// A node with the keys in [`KEYS`].
-struct KeyedNode {
+pub(super) struct KeyedNode {
     node: TestNode,
     file: PathBuf,
     _directory: TempDir,
 }
 
 impl KeyedNode {
-    fn new(mut node: TestNode) -> Self {
+    pub(super) fn new(mut node: TestNode) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("keys");
         fs::write(&file, KEYS.map(|(name, ..)| key(name).0).join("\n")).unwrap();
@@ -69,7 +69,7 @@ impl KeyedNode {
     }
 
     /// Sends a request such as `GET /path` with the named key.
-    async fn call(&self, name: &str, route: &str, body: Value) -> Reply {
+    pub(super) async fn call(&self, name: &str, route: &str, body: Value) -> Reply {
         let request = signed(request(route), name).header("content-type", "application/json");
         self.node.send(request.body(Body::from(body.to_string()))).await
     }

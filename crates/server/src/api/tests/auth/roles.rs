@@ -13,12 +13,12 @@ const PUBLIC: &str = "healthz readyz metrics showDescription";
 const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes showNode listAuthorities \
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
      listMirrors showMirror checkLink checkCluster listRelays showKafkaCluster listLinkLags showLinkHistory listLinkTopics \
-     listUnmirroredTopics showLinkOperation showPreparation showCodes listRecoveryRecords";
+     listUnmirroredTopics showLinkOperation showPreparation showCodes listRecoveryRecords showRescue";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig syncLateOffsets \
      resetConsumerOffsets createMirror createMirrors deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs failOverLink promoteLink \
-     failBackLink revertLink replaceCopies prepareLink clearOverrides replayRecords digestRecords";
+     failBackLink revertLink replaceCopies rescueLink prepareLink clearOverrides replayRecords digestRecords";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
      rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay recoverLink";
 

@@ -1,0 +1,170 @@
+//! Tests what a rescue refuses, and how it treats groups.
+
+use super::*;
+use crate::api::tests::refused_deletions::{OPERATION, assert_mentions, complete};
+
+fn of_topic() -> Value {
+    json!({"topics": [TOPIC]})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rescued_topic_is_protected_again_without_a_new_copy_or_a_second_link() {
+    for has_acls in [true, false] {
+        let standby = Standby::start(has_acls).await;
+        let (before, id, closed) =
+            (records(standby.west()), standby.west().topic_id(TOPIC), denies(standby.west()));
+        standby.make(Mistake::DeleteRecords).await;
+        standby.east().write_until(TOPIC, 0, RECORDS + 2);
+        sleep(NOTICED_WITHIN).await;
+        let plan = standby.plan(of_topic()).await;
+        assert_eq!(
+            [&plan["topics"][0]["regained_offsets"], &plan["groups"][0]["rewound_offsets"]],
+            [RECORDS * 2, (RECORDS - READ) * 2]
+        );
+
+        standby.begin(of_topic()).await;
+        while standby
+            .catalog()
+            .link_on("west", "east-west")
+            .is_some_and(|link| link.running_rescue().is_some())
+        {
+            assert_eq!(denies(standby.west()), closed, "the standby stays closed");
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(standby.ended().await["state"], "DONE");
+        assert_eq!(records(standby.east()).len(), before.len() + 2);
+        assert_eq!((denies(standby.east()), denies(standby.west())), (Vec::new(), closed));
+        assert_eq!(standby.catalog().links.len(), 1);
+        standby.east().write_until(TOPIC, 1, RECORDS + 5);
+        sleep(NOTICED_WITHIN).await;
+        let protection = standby.protected().await["protection"].to_string();
+        assert!(!protection.contains("DELETION_DELAYED"), "{protection}");
+        assert_eq!((records(standby.west()), standby.west().topic_id(TOPIC)), (records(standby.east()), id));
+        assert_eq!([positions(standby.east()), positions(standby.west())], [[Some(READ); 2]; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rescued_topic_has_the_sources_configs_and_not_those_of_a_mirror() {
+    let standby = Standby::start(true).await;
+    configure(standby.east(), "message.timestamp.type", "LogAppendTime");
+    configure(standby.east(), "retention.bytes", "5000000");
+    sleep(NOTICED_WITHIN).await;
+    standby
+        .post(
+            "/kafka/v3/clusters/west/links/east-west/mirrors:clear-overrides",
+            json!({"mirror_topic_names": [TOPIC]}),
+        )
+        .await;
+    configure(standby.east(), "cleanup.policy", "compact");
+    sleep(NOTICED_WITHIN).await;
+    standby.make(Mistake::Deletion).await;
+    sleep(NOTICED_WITHIN).await;
+    standby.rescue(of_topic()).await;
+    let configs = ["message.timestamp.type", "retention.bytes", "cleanup.policy"]
+        .map(|key| config(standby.east(), key));
+    assert_eq!(configs, ["LogAppendTime", "5000000", "delete"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn newer_records_need_consent_and_can_be_exported_behind_the_block() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::Recreation).await;
+    sleep(NOTICED_WITHIN).await;
+    let newer = records(standby.east());
+    let refused = standby.post(RESCUE, of_topic()).await;
+    assert_eq!(refused.status, 409);
+    assert_mentions(&refused.body["message"], "would delete 2 offsets");
+    assert_eq!((records(standby.east()), denies(standby.east())), (newer, Vec::new()));
+
+    let blocked = standby.post(RESCUE, json!({"topics": [TOPIC], "block_only": true})).await.body;
+    assert_eq!((&blocked["deletions"][0]["offsets"], denies(standby.east()).len()), (&json!(2), 1));
+    let page = standby.get("/lockstep/v1/clusters/west/links/east-west/mirrors/orders/divergent-records?partition=0&offset=0").await;
+    assert_eq!(page.body["records"].as_array().map(Vec::len), Some(2), "{page:?}");
+    let counted = json!({"topics": [TOPIC], "counted_offsets": {TOPIC: [[0, 0, 0, 2], [0, 0, 0, 0]]}});
+    // A super user passes the block.
+    standby.east().write_value_until(TOPIC, 1, "late", 1);
+    assert_eq!(standby.post(RESCUE, counted).await.status, 409);
+    assert_eq!(standby.post(RESCUE, json!({"cancel": true})).await.body["state"], "CANCELLED");
+    assert_eq!(denies(standby.east()), []);
+
+    standby
+        .rescue(json!({"topics": [TOPIC], "counted_offsets": {TOPIC: [[0, 0, 0, 2], [0, 0, 0, 1]]}}))
+        .await;
+    assert_eq!(records(standby.east()), records(standby.west()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_harmful_config_a_running_group_and_a_healthy_topic_are_refused() {
+    let standby = Standby::start(true).await;
+    let refusal = async |body| {
+        let reply = standby.post(RESCUE, body).await.body;
+        assert_eq!(reply["state"], "REFUSED", "{reply:#}");
+        reply["obstacles"][0].clone()
+    };
+    assert_mentions(&refusal(of_topic()).await, "has every offset");
+    assert_mentions(&refusal(json!({"topics": ["*"]})).await, "matches nothing");
+    assert_mentions(&refusal(json!({"topics": ["oders"]})).await, "no copy of topic 'oders'");
+    standby.make(Mistake::ShortRetention).await;
+    assert_mentions(&refusal(of_topic()).await, "first set retention.ms=-1");
+    standby.put_configs_back();
+    standby.east().join(GROUP).await;
+    assert_mentions(&refusal(of_topic()).await, "stop the consumers of group 'billing'");
+    assert_eq!((standby.catalog().links.len(), denies(standby.east())), (1, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_ends_the_rescue_and_keeps_the_copy() {
+    let standby = Standby::start(true).await;
+    let before = records(standby.west());
+    standby.make(Mistake::Deletion).await;
+    sleep(NOTICED_WITHIN).await;
+    standby.begin(of_topic()).await;
+    complete(&standby, OPERATION, "failover", json!({})).await;
+    assert_eq!(standby.ended().await["state"], "FAILED");
+    assert_eq!((records(standby.west()), denies(standby.west())), (before, Vec::new()));
+    assert_eq!((standby.catalog().links.len(), denies(standby.east())), (1, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_reset_names_the_time_that_undoes_it() {
+    let standby = Standby::start(true).await;
+    commit(standby.east(), 5);
+    sleep(NOTICED_WITHIN).await;
+    assert_eq!(standby.events("GROUP_JUMPED").await, [""; 0]);
+    commit(standby.east(), 0);
+    sleep(NOTICED_WITHIN * 6).await;
+    let events = standby.events("GROUP_JUMPED").await;
+    assert!(
+        events.len() == 1 && events[0].contains("moved back by 10 offsets in topic 'orders'"),
+        "{events:?}"
+    );
+    let time = events[0].rsplit([' ', '=']).next().expect("a time").trim_matches('\'');
+    let at_ms = settings::start_offset::parse_time_ms(time).expect("a time");
+
+    let id = standby.east().topic_id(TOPIC);
+    assert_eq!(standby.post(RESCUE, json!({"groups": [GROUP], "at_ms": 1})).await.status, 409);
+    standby.rescue(json!({"groups": ["bill*"], "at_ms": at_ms})).await;
+    assert_eq!((positions(standby.east()), standby.east().topic_id(TOPIC)), (vec![Some(5); 2], id));
+    let until = standby.get(&format!("/lockstep/v1/events?until_ms={at_ms}")).await.body.to_string();
+    let since = standby.get(&format!("/lockstep/v1/events?since_ms={at_ms}")).await.body.to_string();
+    assert_eq!(
+        [&until, &since].map(|events| (events.contains("LINK_CREATED"), events.contains("GROUP_JUMPED"))),
+        [(true, false), (false, true)]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_rescue_names_the_key() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::Deletion).await;
+    sleep(NOTICED_WITHIN).await;
+    let keyed = super::super::auth::KeyedNode::new(standby.node);
+    let reply = keyed.call("operator", &format!("POST {RESCUE}"), of_topic()).await;
+    assert!(reply.status < 300, "{reply:?}");
+    let events = keyed.call("viewer", "GET /lockstep/v1/events", Value::Null).await.body;
+    let is_rescue =
+        |row: &&Value| row["cause_message"].as_str().is_some_and(|text| text.starts_with("rescue of"));
+    let mut rescues = events["data"].as_array().expect("rows").iter().filter(is_rescue);
+    assert!(rescues.any(|row| row["key"] == "operator"), "{events:#}");
+}
