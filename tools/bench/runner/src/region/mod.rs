@@ -3,6 +3,7 @@
 
 mod cluster;
 mod read_only;
+mod rescue;
 mod round_trip;
 mod skip_history;
 mod testbed;
@@ -49,6 +50,9 @@ pub struct Arguments {
     /// Megabytes of the shorter history in the row skip-history. The longer one has ten times as many
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(4..=10_000))]
     history_megabytes: u32,
+    /// Megabytes of the large topic in the row rescue
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    rescue_megabytes: u32,
     /// Number of rounds in the row skip-history
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
@@ -82,6 +86,10 @@ enum Row {
     RoundTrip,
     /// `link failback --skip-history` with a short history, a long history and high offsets
     SkipHistory,
+    /// `link rescue` of one large deleted topic, and of as many as the larger cut-over has
+    Rescue,
+    /// The requests of an idle link, with and without the deletion delay
+    IdleDelay,
 }
 
 struct RegionBench<'a> {
@@ -96,8 +104,11 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let rows = if arguments.row.is_empty() { Row::value_variants() } else { &arguments.row };
     let serve =
         || arguments.serve.as_ref().map_or_else(build_serve, |path| path.canonicalize().context("--serve"));
-    let serve =
-        rows.iter().any(|row| matches!(row, Row::Embedded | Row::RoundTrip)).then(serve).transpose()?;
+    let serve = rows
+        .iter()
+        .any(|row| matches!(row, Row::Embedded | Row::RoundTrip | Row::IdleDelay))
+        .then(serve)
+        .transpose()?;
     let mut bench =
         RegionBench { arguments, lockstep: arguments.common.lockstep()?, serve, table: String::new() };
     let _machine = arguments.common.lock_machine()?;
@@ -112,6 +123,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Row::CutOver => bench.cut_over(),
         Row::RoundTrip => bench.round_trip(),
         Row::SkipHistory => bench.skip_history(),
+        Row::Rescue => bench.rescue(),
+        Row::IdleDelay => bench.idle_delay(),
     });
     let report = format!(
         "# A whole cluster\n\nCommit {}, started {started}. {}, load {load}. Apache Kafka {}.\n\n\

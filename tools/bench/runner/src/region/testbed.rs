@@ -70,10 +70,14 @@ impl RegionTestbed {
             Ok(count("/mirrors?mirror_status=PENDING_MIRROR&page_size=1", "data")? == Some(0))
         })?;
         let active = begun.elapsed().as_secs_f64();
-        self.destination.wait_for_log_ends(&self.topics, 1)?;
+        self.destination.wait_for_copy_of(&self.source, &self.topics)?;
         let copied = begun.elapsed().as_secs_f64();
         sleep(SETTLE);
         Ok([active, copied])
+    }
+
+    pub fn get_json(&self, path: &str) -> Result<Value> {
+        self.fleet.any()?.get_json(path)
     }
 
     pub fn has_pending_stop(&self, destination: &str, link: &str) -> Result<bool> {
