@@ -105,6 +105,8 @@ pub fn obstacle(mirror: &MirrorTopic) -> Option<String> {
         "its copy is being deleted"
     } else if mirror.status == MirrorStatus::Paused && mirror.source_deletion.is_none() {
         "its mirror is paused; resume it first"
+    } else if mirror.waits_for_filler_removal() && mirror.source_deletion.is_some() {
+        "the topic was deleted while its mirror held fillers; fail the topic over to read the copy"
     } else if mirror.waits_for_filler_removal() {
         "its mirror still holds fillers; wait until it is ACTIVE"
     } else if mirror.partitions.iter().any(|partition| partition.divergence.is_some()) {

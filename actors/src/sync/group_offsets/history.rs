@@ -25,6 +25,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 const FULL_SAMPLE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A group that keeps moving in the same way does so by design, and gets no event until it has stopped for this long.
 const HABIT_ENDS_AFTER: Duration = Duration::from_secs(600);
+/// This many moves back in a row are no habit yet, because a rescue and a second attempt move a group too.
+const MOVES_BACK_REPORTED: u32 = 4;
 /// The limit for the events of one round. A reset of all groups must not displace the fleet's other events.
 const EVENTS_MAX: usize = 20;
 
@@ -50,8 +52,8 @@ pub(crate) struct PositionHistory {
     stored: Option<(Arc<Snapshot>, Instant)>,
     tried_at: Option<Instant>,
     problem: Option<Problem>,
-    /// The time at which each group has last moved like a reset, by its id and whether it moved back.
-    habits: BTreeMap<(String, bool), Instant>,
+    /// The time of each group's last move like a reset and the number of such moves, by its id and whether it moved back.
+    habits: BTreeMap<(String, bool), (Instant, u32)>,
 }
 
 impl LinkTask for PositionHistory {
@@ -95,11 +97,12 @@ impl LinkTask for PositionHistory {
 impl PositionHistory {
     /// Returns the jumps that deserve an event. A member's commit is no reset, so a move forward needs an empty group.
     async fn news(&mut self, context: &LinkContext, link: &Link, mut jumps: Vec<Jump>) -> Vec<Jump> {
-        self.habits.retain(|_, at| at.elapsed() < HABIT_ENDS_AFTER);
+        self.habits.retain(|_, (at, _)| at.elapsed() < HABIT_ENDS_AFTER);
         jumps.retain(|jump| {
-            let is_habit =
-                self.habits.insert((jump.group.clone(), jump.offsets < 0), Instant::now()).is_some();
-            !is_habit || (jump.offsets > 0 && jump.follows_consumer)
+            let is_back = jump.offsets < 0;
+            let habit = self.habits.entry((jump.group.clone(), is_back)).or_insert((Instant::now(), 0));
+            *habit = (Instant::now(), habit.1.saturating_add(1));
+            if is_back { habit.1 <= MOVES_BACK_REPORTED } else { habit.1 == 1 || jump.follows_consumer }
         });
         if jumps.iter().any(|jump| jump.offsets > 0)
             && let Ok((_, active)) = members(Side::Source, context.clusters.group_source()).await

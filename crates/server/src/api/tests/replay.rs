@@ -331,7 +331,7 @@ async fn the_documented_grants_suffice_and_a_dry_run_misses_none() {
 #[tokio::test(start_paused = true)]
 async fn the_event_of_a_replay_names_the_key() {
     let keyed = super::auth::KeyedNode::new(start(&[]).await);
-    keyed.call("operator", &format!("POST {REPLAY}"), export("a=1@5")).await;
+    keyed.call("admin", &format!("POST {REPLAY}"), export("a=1@5")).await;
     let events = keyed.call("viewer", "GET /lockstep/v1/events", Value::Null).await.body;
-    assert_eq!([&events["data"][0]["kind"], &events["data"][0]["key"]], ["RECORDS_REPLAYED", "operator"]);
+    assert_eq!([&events["data"][0]["kind"], &events["data"][0]["key"]], ["RECORDS_REPLAYED", "admin"]);
 }

@@ -61,7 +61,7 @@ impl Company {
         self.check_when(is_protected_but_for_fillers)
     }
 
-    pub fn check_when(&mut self, is_protected: fn(&Value) -> bool) -> Result<()> {
+    fn check_when(&mut self, is_protected: fn(&Value) -> bool) -> Result<()> {
         self.set_paused(false)?;
         if !self.ledger.changed_grants.is_empty() {
             // A plan that reads the source names a change at once, but only a round of the sync protects it.

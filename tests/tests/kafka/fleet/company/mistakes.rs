@@ -49,7 +49,13 @@ impl Company {
         self.active().grant(&DESTINATION_GRANTS)?;
         self.active().grant(&[WRITE_BLOCK_GRANT])?;
         // A mirror with fillers cannot be rescued yet.
-        self.check_when(|protection| protection["level"] == "PROTECTED")?;
+        let mirrors = format!("/kafka/v3/{}/mirrors", self.link_path());
+        wait_until("no mirror holds fillers", LIMIT, || {
+            let listed = self.get(&mirrors)?;
+            ensure!(items(&listed["data"]).all(|row| row["mirror_status"] != "PENDING_SYNCHRONIZE"));
+            Ok(())
+        })?;
+        self.check()?;
         thread::sleep(POSITIONS_AGE);
         let is_plain = |topic: &Name| {
             ![ORDERS, ARCHIVE, HEARTBEATS].contains(topic)
@@ -84,9 +90,12 @@ impl Company {
         self.fleet.kill(FIRST_NODE)?;
         wait_until("the rescue has ended", LIMIT * 2, || {
             let shown = self.get(&route)?;
-            ensure!(shown["state"] == "DONE", "{shown:#}");
+            ensure!(shown["state"] != "RUNNING", "{shown:#}");
             Ok(())
-        })
+        })?;
+        let shown = self.get(&route)?;
+        ensure!(shown["state"] == "DONE", "{shown:#}");
+        Ok(())
     }
 
     fn make(&self, topic: Name, mistake: Mistake) -> Result<()> {

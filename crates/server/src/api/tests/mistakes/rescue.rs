@@ -168,3 +168,17 @@ async fn the_event_of_a_rescue_names_the_key() {
     let mut rescues = events["data"].as_array().expect("rows").iter().filter(is_rescue);
     assert!(rescues.any(|row| row["key"] == "operator"), "{events:#}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_reset_is_an_event_and_a_habit_is_none() {
+    let standby = Standby::start(true).await;
+    let mut counts = Vec::new();
+    for _ in 0..6 {
+        for offset in [5, 0] {
+            commit(standby.east(), offset);
+            sleep(NOTICED_WITHIN).await;
+        }
+        counts.push(standby.events("GROUP_JUMPED").await.len());
+    }
+    assert_eq!(counts, [1, 2, 3, 4, 4, 4]);
+}
