@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-latest
     # The image fixes the toolchain, so that a new lint cannot fail an unrelated change.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size=1g
     # GitHub's own runners allow 360 minutes. The nightly run has every test, and probably needs a runner without that limit.
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
@@ -27,6 +27,9 @@ jobs:
           # The upgrade tests build the previous release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: "25" }
+      - uses: actions/setup-python@v6
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
       - if: github.event_name != 'schedule'
         run: .ci/run
@@ -49,7 +52,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The image's glibc decides on which systems the binary runs.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     timeout-minutes: 90
     env:

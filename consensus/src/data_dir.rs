@@ -129,7 +129,7 @@ impl DataDir {
 }
 
 fn database_in(file: File) -> Result<Database, StoreError> {
-    store::database(FileBackend::new(file)?)
+    store::database(FileBackend::new(file))
 }
 
 fn sync_dir(path: &Path) -> Result<(), OpenError> {

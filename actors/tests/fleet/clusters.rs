@@ -219,7 +219,7 @@ impl Clusters {
     pub fn produce_to(&self, partitions: Vec<u32>, age_ms: i64, value_bytes: usize) -> AbortHandle {
         let (east, began) = (self.east.clone(), self.began);
         let work = async move {
-            for n in 0u64.. {
+            for n in 0..u64::MAX {
                 let now_ms = START_MS + began.elapsed().as_millis() as i64;
                 for partition in partitions.iter().copied() {
                     let value = |i| format!("{partition}-{n}-{i:>value_bytes$}");

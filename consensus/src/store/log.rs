@@ -20,6 +20,7 @@ const SNAPSHOT_SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Store {
     pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, StoreError> {
+        let range = (range.start_bound().cloned(), range.end_bound().cloned());
         self.read(|txn| txn.open_table(LOG)?.range(range)?.map(|row| decode_entry(row?)).collect())
     }
 

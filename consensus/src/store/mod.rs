@@ -33,7 +33,7 @@ use catalog::codec::{self, CodecError};
 use openraft::AnyError;
 use parking_lot::Mutex;
 use redb::{
-    Database, ReadTransaction, ReadableDatabase, StorageBackend, TableDefinition, TableError,
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
     WriteTransaction,
 };
 use serde::de::DeserializeOwned;
@@ -320,7 +320,7 @@ impl Store {
 
     fn read_raft<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, StoreError> {
         self.read(|txn| {
-            let value = txn.open_table(RAFT)?.get(key)?;
+            let value = txn.open_table(RAFT)?.get_owned(key)?;
             value.map(|v| decode(key, v.value())).transpose()
         })
     }

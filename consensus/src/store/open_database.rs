@@ -40,7 +40,6 @@ impl Drop for OpenDatabase {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
     use std::sync::{Arc, Mutex};
 
     use redb::StorageBackend;
@@ -53,26 +52,26 @@ mod tests {
     struct Disk(Arc<Mutex<Vec<u8>>>);
 
     impl StorageBackend for Disk {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, redb::BackendError> {
             Ok(self.0.lock().unwrap().len() as u64)
         }
 
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
             let from = offset as usize;
             out.copy_from_slice(&self.0.lock().unwrap()[from..from + out.len()]);
             Ok(())
         }
 
-        fn set_len(&self, len: u64) -> io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
             self.0.lock().unwrap().resize(len as usize, 0);
             Ok(())
         }
 
-        fn sync_data(&self) -> io::Result<()> {
+        fn sync_data(&self) -> Result<(), redb::BackendError> {
             Ok(())
         }
 
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
             let from = offset as usize;
             self.0.lock().unwrap()[from..from + data.len()].copy_from_slice(data);
             Ok(())

@@ -46,7 +46,7 @@ struct OnDisk;
 impl StoreBuilder<Types, Store, CatalogStateMachine, NamedTempFile> for OnDisk {
     async fn build(&self) -> Result<(NamedTempFile, Store, CatalogStateMachine), StorageError> {
         let file = NamedTempFile::new().expect("a temporary file");
-        let backend = FileBackend::new(file.reopen().expect("reopen")).expect("a backend");
+        let backend = FileBackend::new(file.reopen().expect("reopen"));
         let (store, machine) = fresh(backend);
         Ok((file, store, machine))
     }

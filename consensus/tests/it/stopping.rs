@@ -65,8 +65,8 @@ async fn a_stop_logs_no_error() {
             });
         }
         sleep(SECOND).await;
-        for number in 0..3 {
-            fleet.nodes[number].get().shutdown().await;
+        for node in &fleet.nodes {
+            node.get().shutdown().await;
             sleep(if seed % 2 == 0 { 50 * MS } else { 2 * SECOND }).await;
         }
         assert_eq!(*errors.0.lock().expect("no panic while held"), Vec::<String>::new(), "seed {seed}");

@@ -39,4 +39,5 @@ pub use client::tls_export::{TlsPem, tls_as_pem};
 pub use config::material::decrypt_private_key;
 pub use config::{ClientConfig, ConfigError};
 pub use error::{Error, ErrorCode};
+pub use keystore::provider as crypto_provider;
 pub use net::connection::Connection;

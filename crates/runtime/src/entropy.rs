@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rand::RngCore as _;
+use rand::Rng as _;
 
 type Fill = dyn Fn(&mut [u8]) + Send + Sync;
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
 use rustls::RootCertStore;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -65,7 +64,7 @@ impl PemFile {
                 "the file has no complete PEM private key (BEGIN PRIVATE KEY)"
             })
         })?;
-        CertifiedKey::from_der(chain, private, &default_provider()).map_err(|error| match error {
+        CertifiedKey::from_der(chain, private, &kafka::crypto_provider()).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => key.error(&format!(
                 "the key does not belong to the first certificate in {}",
                 self.path.display()

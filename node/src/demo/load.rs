@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rand::RngExt;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use test_client::batch::{self, BatchIdentity, Record};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -89,7 +89,7 @@ impl Load {
 
     async fn produce(&self, bootstrap: &str, index: i32, records_per_second: f64) -> Result<()> {
         let mut partition = PartitionClient::open(bootstrap, TOPIC, index).await?;
-        let mut random = SmallRng::from_os_rng();
+        let mut random: SmallRng = rand::make_rng();
         let mut ticks = tokio::time::interval(BATCH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Send the first record immediately. At a low rate it could otherwise be due only after the demo

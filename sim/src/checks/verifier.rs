@@ -83,7 +83,7 @@ impl Verifier {
             let read = read.await.map_err(|error| error.to_string());
             tracing::info!("verifier: has read both clusters");
             let mut state = self.state();
-            state.read = Some(read).filter(|_| !state.is_stale);
+            state.read = (!state.is_stale).then_some(read);
         }
     }
 

@@ -262,25 +262,28 @@ fn to_index(offset: u64) -> io::Result<usize> {
 }
 
 impl StorageBackend for DiskHandle {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.state()?.current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let (state, start) = (self.state()?, to_index(offset)?);
-        let found = state.current.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let found = state
+            .current
+            .get(start..start + out.len())
+            .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         let (mut state, len) = (self.state_for_write()?, to_index(len)?);
         state.current.resize(len, 0);
         state.pending.push(PendingWrite::Resize(len));
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let mut state = self.state_for_write()?;
         let (mut bytes, mut hash) = (0, Fnv::default());
         for write in std::mem::take(&mut state.pending) {
@@ -299,9 +302,12 @@ impl StorageBackend for DiskHandle {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let (mut state, start) = (self.state_for_write()?, to_index(offset)?);
-        let place = state.current.get_mut(start..start + data.len()).ok_or(io::ErrorKind::InvalidInput)?;
+        let place = state
+            .current
+            .get_mut(start..start + data.len())
+            .ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
         place.copy_from_slice(data);
         state.pending.push(PendingWrite::Bytes(start, data.to_vec()));
         Ok(())

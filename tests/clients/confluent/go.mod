@@ -1,6 +1,6 @@
 module lockstep/tests/confluent-clients
 
-go 1.26.0
+go 1.27.0
 
 require github.com/confluentinc/ccloud-sdk-go-v2/kafkarest v0.14.0
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::load::transactions::TransactionalProducer;
 use crate::load::{LoadReport, PROFILES, Profile, Record, Sender, all_acknowledged, every_profile};

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rdkafka::message::{Header, OwnedHeaders};
 
 use crate::load::{LoadReport, Profile, Record, Sender, all_acknowledged, every_profile};

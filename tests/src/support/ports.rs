@@ -8,7 +8,7 @@ use std::fs::{self, File, TryLockError};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context, Result, bail};
-use rand::Rng;
+use rand::RngExt;
 
 /// The range is below Linux's default ephemeral range (32768-60999) and avoids well-known ports.
 const PORT_FIRST: u16 = 20_000;

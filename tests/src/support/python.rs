@@ -26,7 +26,7 @@ pub fn install(client: &str) -> Result<PathBuf> {
         Ok(())
     };
     run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&home))
-        .context("Python 3.11 or later is needed, with its venv module (Debian: python3-venv)")?;
+        .context("Python 3.15 or later is needed, with its venv module (Debian: python3-venv)")?;
     run(Command::new(&python)
         .args(["-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "-r"])
         .arg(&requirements))?;

@@ -7,7 +7,7 @@ pub mod reports;
 
 use std::process::ExitCode;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Prints the error of a command, if any, and returns the exit code.
 pub fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {

@@ -18,7 +18,7 @@ const BUILD_PACKAGES: [&str; 8] =
     ["cmake", "curl", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
 /// The programs that the tests on Kafka need, each with the Debian packages that provide it.
 const PROGRAMS: [(&str, &str); 4] = [
-    ("javac", "default-jdk-headless"),
+    ("javac", "openjdk-25-jdk-headless"),
     ("mvn", "maven"),
     ("openssl", "openssl"),
     ("chromedriver", "chromium chromium-driver fonts-dejavu-core"),
@@ -51,10 +51,10 @@ const KUBERNETES: [(&str, &str); 6] = [
 ];
 /// The proxy of the test of single sign-on.
 const SIGN_ON_PROXY: &str = "oauth2-proxy=7.15.1";
-/// The oldest Java that runs every Kafka version of the tests.
-const JAVA_VERSION_MIN: u32 = 17;
+/// The Java that runs the brokers and compiles the clients of the tests.
+const JAVA_VERSION_MIN: u32 = 25;
 /// The version that `tests/clients/kfake/go.mod` requires.
-const GO_VERSION_MIN: &str = "1.26";
+const GO_VERSION_MIN: &str = "1.27";
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -124,7 +124,7 @@ pub fn require(tier: Tier) -> Result<()> {
     let major = java_major(&text).with_context(|| format!("`java -version` says {text:?}"))?;
     ensure!(
         major >= JAVA_VERSION_MIN,
-        "Kafka needs Java {JAVA_VERSION_MIN} or later, and this is Java {major}"
+        "the tests need Java {JAVA_VERSION_MIN} or later, and this is Java {major}"
     );
     ensure!(
         tier < Tier::Full || has_sign_on_proxy(),

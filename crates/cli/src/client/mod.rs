@@ -195,7 +195,7 @@ impl Client {
                 RequestOutcome::NoResponse { why: reason, is_slow, was_sent } => {
                     is_in_doubt |= was_sent;
                     reasons.push(format!("{}: {reason}", address::shown(url)));
-                    slow = slow.or(Some(url).filter(|_| is_slow));
+                    slow = slow.or(is_slow.then_some(url));
                 }
                 RequestOutcome::HandshakeFailed { why, hint } => {
                     reasons.push(format!("{}: {why}", address::shown(url)));

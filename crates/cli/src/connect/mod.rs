@@ -10,7 +10,6 @@ pub mod tls_errors;
 use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -138,7 +137,7 @@ impl CredentialArgs {
 impl Credentials {
     pub fn tls_config(&self) -> TlsConfig {
         TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .unversioned_rustls_crypto_provider(kafka::crypto_provider())
             .root_certs(RootCerts::new_with_certs(&self.authorities))
             .client_cert(self.identity.clone())
             .build()

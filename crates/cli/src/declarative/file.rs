@@ -152,7 +152,8 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
         },
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
-        underscored_numbers_as_strings: true,
+        allow_numeric_underscores: false,
+        coerce_quoted_scalars: true,
     };
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         exceeded_limit(&error).unwrap_or_else(|| format!("{error}{}", invisible_space_hint(text)))
@@ -168,7 +169,9 @@ fn check_decoded(text: &str) -> Result<(), Undecodable> {
     }
     for event in Parser::new_from_str(text) {
         match event {
-            Ok((Event::Scalar(..), span)) => check_from(span.start.line(), span.slice(text).ok_or(first)?)?,
+            Ok((Event::Scalar { .. }, span)) => {
+                check_from(span.start.line(), span.slice(text).ok_or(first)?)?
+            }
             Ok(_) => {}
             // Such a byte may be the cause of a syntax error in its line.
             Err(error) => {

@@ -23,7 +23,7 @@ pub(super) struct DiskIndex<'a> {
 
 /// Runs `body` with an empty index. Its file has no name, so it also disappears after a crash.
 pub(super) fn with_index<T>(body: impl FnOnce(DiskIndex<'_>) -> Result<T, Failure>) -> Result<T, Failure> {
-    let file = FileBackend::new(tempfile::tempfile().map_err(failure)?).map_err(failure)?;
+    let file = FileBackend::new(tempfile::tempfile().map_err(failure)?);
     let database =
         Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file).map_err(failure)?;
     let transaction = database.begin_write().map_err(failure)?;

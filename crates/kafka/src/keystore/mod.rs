@@ -199,6 +199,7 @@ fn plain_key(bytes: &[u8]) -> Option<PrivateKeyDer<'static>> {
 
 /// Returns the cryptography provider. It is never installed as the process default, so that no other code
 /// depends on the order of initialization.
+#[expect(deprecated, reason = "the other provider would be a second cryptography library")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

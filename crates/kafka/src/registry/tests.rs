@@ -240,8 +240,14 @@ async fn mutual_tls_works_with_a_stored_url_and_a_stored_key() {
     let own = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(own.cert.der().clone()).unwrap();
-    let server = rustls::ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap())
+    let server = rustls::ServerConfig::builder_with_provider(crate::keystore::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crate::keystore::provider())
+                .build()
+                .unwrap(),
+        )
         .with_single_cert(
             vec![own.cert.der().clone()],
             PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()),

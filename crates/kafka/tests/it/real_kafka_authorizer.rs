@@ -14,7 +14,7 @@ use kafka::authorizer::inquiry::{self, OPEN_KEY, Usage};
 use kafka::authorizer::{Authorizer, Requester, Resource, Rules};
 use kafka::client::TcpDial;
 use kafka::{Client, ClientConfig, Connection};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tests::kafka::cluster::KafkaConfig;
 use tests::kafka::secured::{PLAIN_USER, SecuredKafka};

@@ -92,7 +92,7 @@ async fn serve(mut stream: BoxedStream, sasl: Sasl) -> std::io::Result<()> {
 }
 
 pub fn acceptor(issued: &IssuedCertificate, clients: Option<&Authority>) -> TlsAcceptor {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = kafka::crypto_provider();
     let builder = rustls::ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .unwrap();

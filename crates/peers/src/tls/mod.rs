@@ -20,6 +20,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
 pub use material::TlsMaterial;
+pub use trust::provider;
 
 use crate::handshake_error::HandshakeError;
 use crate::metrics::{CERTIFICATE_CHECKS, CERTIFICATE_EXPIRY};

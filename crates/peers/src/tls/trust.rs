@@ -16,7 +16,8 @@ use rustls::{DigitallySignedStruct, Error, PeerIncompatible, RootCertStore, Sign
 use crate::pki::authority::CertificateError;
 
 /// Returns the crypto provider. It is never installed as the process default.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "the other provider would be a second cryptography library")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -237,7 +237,7 @@ async fn impostor_tls(stream: BoxedStream) -> tokio_rustls::server::TlsStream<Bo
     let params = rcgen::CertificateParams::new(vec!["a".into()]).expect("a name");
     let certificate = params.self_signed(&key).expect("a certificate");
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = peers::tls::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
@@ -257,7 +257,7 @@ async fn man_in_the_middle_cannot_relay_a_join() {
     let onwards = net.clone();
     tokio::spawn(async move {
         let mut near = impostor_tls(between.next().await).await;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = peers::tls::provider();
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

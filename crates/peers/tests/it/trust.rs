@@ -229,7 +229,7 @@ async fn a_caller_without_a_certificate_is_refused_and_so_is_an_older_tls() {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(der(&authority.certificate)).expect("a root");
     let connect = |version: &'static rustls::SupportedProtocolVersion| {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = peers::tls::provider();
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .expect("a version")

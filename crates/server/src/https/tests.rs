@@ -172,7 +172,7 @@ fn load(directory: &Path) -> ServerTls {
 }
 
 async fn is_trusted(server: &Running, roots: &RootCertStore) -> bool {
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(kafka::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots.clone())

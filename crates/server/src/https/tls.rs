@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use peers::pki::validity::Validity;
 use runtime::clock::WallClock;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use settings::pem::PemFile;
@@ -45,7 +44,7 @@ impl Files {
         let identity = self.cert.with_key(&self.key)?;
         let validity = identity.cert.first().and_then(Validity::of);
         let validity = validity.ok_or_else(|| self.cert.error("the certificate has no valid dates"))?;
-        let provider = Arc::new(default_provider());
+        let provider = kafka::crypto_provider();
         let verifier = match &self.client_ca {
             Some(file) => {
                 let roots = Arc::new(file.authorities()?);

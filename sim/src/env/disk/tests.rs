@@ -7,7 +7,7 @@ fn disk(seed: u64) -> Disk {
 }
 
 /// Two sectors are synced, then eight written.
-fn write(disk_handle: &DiskHandle) -> io::Result<()> {
+fn write(disk_handle: &DiskHandle) -> Result<(), redb::BackendError> {
     disk_handle.set_len(8 * SECTOR_BYTES as u64)?;
     disk_handle.write(0, &[1; 2 * SECTOR_BYTES])?;
     disk_handle.sync_data()?;

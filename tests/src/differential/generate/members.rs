@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     RequestKind, SyncGroupRequest,
 };
 use kafka_protocol::protocol::Encodable;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::groups::group;

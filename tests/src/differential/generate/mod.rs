@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::{ApiKey, RequestKind, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::connection::Call;

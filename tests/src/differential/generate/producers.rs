@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, DescribeProducersRequest, EndTxnRequest, FindCoordinatorRequest,
     InitProducerIdRequest, ProducerId, RequestKind, TransactionalId,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{one_of, text, topic_name, weighted};

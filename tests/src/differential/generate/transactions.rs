@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, GroupId, ProducerId, RequestKind, TransactionalId, TxnOffsetCommitRequest,
     WriteTxnMarkersRequest,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::producers::identity;

@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::kafka::artifacts::{Artifacts, KAFKA_DEFAULT};
 use crate::kafka::zookeeper::ZooKeeper;

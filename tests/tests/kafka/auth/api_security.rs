@@ -90,6 +90,7 @@ impl SecuredNode {
     }
 
     /// Requests `/healthz` from the TLS port on a new connection.
+    #[expect(deprecated, reason = "the other provider would be a second cryptography library")]
     fn probe(&self) -> Result<()> {
         let authority = Certificate::from_pem(self.authority.pem().as_bytes())?;
         let tls = TlsConfig::builder()

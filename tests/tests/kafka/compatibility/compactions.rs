@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use broker::{Settings, TcpCluster, system_clock};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};

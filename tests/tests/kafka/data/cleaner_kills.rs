@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use tests::lockstep::cleaner_fixture::{BROKERS, CleanerFixture, rows};
 use tests::lockstep::fault_setup::{FRESH, OLD};
 use tests::lockstep::link_fixture::{LINK, WEST};

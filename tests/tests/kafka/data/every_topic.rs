@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use tests::kafka::admin::set_topic_config;
 use tests::kafka::artifacts::KAFKA_DEFAULT;
 use tests::kafka::client::write_values;

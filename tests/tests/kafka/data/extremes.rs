@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rand::RngCore;
+use rand::Rng;
 use tests::kafka::admin::placement;
 use tests::kafka::artifacts::KAFKA_DEFAULT;
 use tests::kafka::client::{write_key, write_values};

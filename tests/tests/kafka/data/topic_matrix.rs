@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tests::kafka::admin::set_topic_config;
 use tests::kafka::client::delete_records;

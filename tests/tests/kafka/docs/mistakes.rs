@@ -126,7 +126,10 @@ impl Walk<'_> {
             create_topics(&east, &[topic.to_owned()], 1, &[])?;
             write_records(&east, topic, 0, RECORDS as u32, Batching::Large)?;
             groups::commit_offsets(&east, "billing", topic, &[(0, READ)])?;
-            acls::create(&self.east.first_broker(), &[&format!("ALLOW User:shop WRITE TOPIC LITERAL {topic} *")])?;
+            acls::create(
+                &self.east.first_broker(),
+                &[&format!("ALLOW User:shop WRITE TOPIC LITERAL {topic} *")],
+            )?;
         }
         let [check, select, grant, server, apply] = commands("Protect a cluster")?;
         for command in [&check, &select, &grant, &check] {
@@ -210,7 +213,10 @@ impl Walk<'_> {
             );
         }
         ensure!(!self.run("lockstep link list")?.contains("rescue"), "the rescue link has stayed");
-        ensure!(!format!("{:?}", acls::acls(&self.east.first_broker())?).contains("DENY"), "the source is still closed");
+        ensure!(
+            !format!("{:?}", acls::acls(&self.east.first_broker())?).contains("DENY"),
+            "the source is still closed"
+        );
         self.run("lockstep replay saved --cluster east --yes")?;
         ensure!(Self::log(&self.east, "recreated")? == (0, RECORDS + 7), "the newer records are not back");
         self.wait_until_protected()

@@ -74,7 +74,7 @@ fn walkthroughs_work_as_written() {
         let count = if scenario::all_variants() { all.len() } else { SAMPLE_SIZE };
         let chosen = match std::env::var(NAME_VARIABLE) {
             Ok(name) => vec![name],
-            Err(_) => all.choose_multiple(&mut rng, count).cloned().collect(),
+            Err(_) => all.sample(&mut rng, count).cloned().collect(),
         };
         scenario.sampled_versions(|version, parent| {
             for name in &chosen {

@@ -2,7 +2,7 @@
 //! the destination must reject everything that the owner sends when it resumes.
 
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use tests::load::{Load, LoadConfig};
 use tests::lockstep::fault_setup::{FRESH, LINK, OLD, RecordAge, TOPIC, WEST};
 use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, PARTITIONS, THREE_NODES};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use tests::lockstep::fault_setup::{FRESH, LINK, OLD, RecordAge, TOPIC, WEST};
 use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, THREE_NODES};

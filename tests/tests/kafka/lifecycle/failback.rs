@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use tests::kafka::client::{Batching, write_records};
 use tests::kafka::cluster::KafkaCluster;

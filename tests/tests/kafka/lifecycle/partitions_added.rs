@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use tests::kafka::client::{Batching, add_partitions, write_records};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::{Load, LoadConfig, create_topic};

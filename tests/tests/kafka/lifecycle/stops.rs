@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use tests::kafka::admin::set_topic_config;
 use tests::kafka::client::{Batching, own_topic_configs, write_records, write_transaction};

@@ -35,6 +35,7 @@ fn require_authorization(server: &Server, wanted: String) {
 }
 
 fn mutual_tls(authority: &Authority) -> Result<ServerConfig> {
+    #[expect(deprecated, reason = "the other provider would be a second cryptography library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;

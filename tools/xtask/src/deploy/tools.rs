@@ -15,7 +15,7 @@ const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const HELM_MODULE: &str = "helm.sh/helm/v4/cmd/helm";
 const HELM_VERSION: &str = "v4.3.1";
 /// The minor Go version that Helm's module requires. An older Go would download another toolchain.
-const GO_MINOR_MIN: u32 = 26;
+const GO_MINOR_MIN: u32 = 27;
 
 /// A validator that includes the schemas of many Kubernetes versions, so it needs no network.
 const VALIDATOR: &str = "kubernetes-validate";

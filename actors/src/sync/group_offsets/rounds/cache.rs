@@ -89,7 +89,7 @@ impl GroupCache {
     /// Returns the time of the oldest read on which the round that began at `began` has relied.
     pub fn oldest_read(&self, began: Instant) -> Option<Instant> {
         let at_source = began.checked_sub(self.scan.delay_max()).unwrap_or(began);
-        Some(self.full_round_at?.min(at_source)).filter(|_| self.strays.is_checked())
+        self.strays.is_checked().then_some(self.full_round_at?.min(at_source))
     }
 
     /// Forgets what is outdated, including the groups of the source topics `to_read`. Returns true for a full round.

@@ -95,7 +95,7 @@ fn events_are_read_from_version_7() {
 /// Returns the version byte, followed by the sections of format 4 for the mirrors `m` and `t`.
 fn bytes_of_two_mirrors(version: u8) -> Vec<u8> {
     let mut written = vec![version, 0, 0, 1, 1, b'l', 1, b'l', 1, b'n', 1, b'w', 0, 1, b'a', 1, b'b', 0, 2];
-    for topic in [b'm', b't'] {
+    for topic in *b"mt" {
         written.extend([1, topic, 1, topic, 1, b's']);
         written.extend([[1; 16], [2; 16]].concat());
         written.extend([0, 0, 2, 14, 1, 10, 2, 0, 1, 0, 0, 0]);

@@ -60,7 +60,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     while shared.end == End::Source && shared.state.lock().is_idle() {
         tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
-    for count in 0u64.. {
+    for count in 0..u64::MAX {
         let mut pause_min = Duration::ZERO;
         let applied = shared.catalog.watch().borrow().clone();
         let mut writes = None;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::support::scenario::OLDEST_AND_NEWEST;
 
 use super::names::{CHANGING_GRANTS, CHANGING_TOPICS, CONFIGS, GROUPS, LASTING_TOPICS, NEW_USERS, Name};
@@ -176,8 +176,8 @@ impl Generator {
                 3 => Some(Third::ChainEnd),
                 _ => None,
             },
-            topics: CHANGING_TOPICS.choose_multiple(&mut rng, 3).copied().collect(),
-            grants: CHANGING_GRANTS.choose_multiple(&mut rng, 3).copied().collect(),
+            topics: CHANGING_TOPICS.sample(&mut rng, 3).copied().collect(),
+            grants: CHANGING_GRANTS.sample(&mut rng, 3).copied().collect(),
         };
         if past.third == Some(Third::HubSite) {
             // A hub keeps its sites apart, and its own topics to itself.
@@ -246,7 +246,7 @@ impl Generator {
             Step::Wave { prefix: pick(rng, &WAVES), returns: rng.random() },
             Step::LoseFleet { with_source: rng.random_bool(0.7) },
         ];
-        let chosen: Vec<Step> = days.choose_multiple(rng, count).copied().collect();
+        let chosen: Vec<Step> = days.sample(rng, count).copied().collect();
         let mut steps = Vec::new();
         for day in chosen {
             steps.push(Step::ReadOnly(self.rng.random_bool(0.7)));

@@ -7,7 +7,7 @@ mod usage;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::json;
 use tests::load::transactions::{TransactionalLoad, TransactionsConfig, wait_ended};

@@ -190,8 +190,8 @@ impl World {
 
     fn poll(&mut self, nodes: &mut [Node]) {
         let client_rate = self.traffic.client_bytes / (TICK * POLL_TICKS).as_secs_f64();
-        let observed =
-            Some(std::mem::take(&mut self.traffic)).filter(|_| self.set_up.source_growth.is_none());
+        let traffic = std::mem::take(&mut self.traffic);
+        let observed = self.set_up.source_growth.is_none().then_some(traffic);
         let share = 1.0 / self.set_up.nodes as f64;
         for node in nodes {
             let queue = match self.set_up.kind {
