@@ -60,7 +60,7 @@ impl From<rcgen::Error> for CertificateError {
 /// # Errors
 /// Returns [`CertificateError::Generation`] if the system provides no random bytes.
 pub fn create(fleet: &FleetId, now_ms: i64) -> Result<Authority, CertificateError> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = authority_params(fleet);
     set_validity(&mut params, now_ms, AUTHORITY_LIFETIME);
     let certificate = params.self_signed(&key)?;

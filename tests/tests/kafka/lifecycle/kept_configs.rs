@@ -135,6 +135,11 @@ fn clear_override(LinkFixture { west, node, .. }: &LinkFixture) -> Result<()> {
     has(&run(node, &format!("{clear} --dry-run"))?, &["gives up", "retention.ms=-1"])?;
     has(&exits_with(1, node, &format!("{clear} --key retention --yes"))?, &["no override of that key"])?;
     run(node, &format!("{clear} --key {RETENTION} --yes"))?;
+    wait_until("the mirror has east's former retention, for the link's delay", LIMIT, || {
+        ensure!(own_topic_configs(&west.bootstrap(), "archive")?[RETENTION] == YEAR);
+        Ok(())
+    })?;
+    run(node, &format!("{clear} --key deletion.delay.ms --yes"))?;
     wait_for_deletion(&west.bootstrap(), "archive")?;
     let overrides = &node.mirror_json("west", LINK, "archive")?["config_overrides"];
     ensure!(overrides[0]["name"] == "log.start.offset.sync.enable" && overrides[1].is_null(), "{overrides}");

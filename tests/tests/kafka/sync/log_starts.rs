@@ -231,10 +231,22 @@ impl Fixture {
         wait_caught_up(&mut self.node, &self.east, &self.west, (LINK, TOPIC), LIMIT)?;
         commit_offsets(&west, "slow", TOPIC, &[(0, 150)])?;
         delete_records(&east, TOPIC, &[(0, 100), (1, 100)])?;
-        wait_rounds(&self.node, LINK, Task::LogStarts, QUIET_ROUNDS)?;
-        self.starts_at(TOPIC, &[0, 0]).context("its own retention counts by default")?;
+        let is_delayed =
+            || describe(&self.node, LINK, TOPIC).contains("200 offsets are deleted").then_some(());
+        poll_until(FOLLOWS_LIMIT, POLL, is_delayed).context("the deletion is not reported")?;
+        self.starts_at(TOPIC, &[0, 0]).context("a deletion is delayed by default")?;
 
         self.node.set_link_configs(LINK, &[(FOLLOW, "true")])?;
+        self.node.cli(&[
+            "mirror",
+            "clear-overrides",
+            TOPIC,
+            "--link",
+            LINK,
+            "--key",
+            "deletion.delay.ms",
+            "--yes",
+        ])?;
         self.wait_starts(TOPIC, &[100, 100])?;
         delete_records(&east, TOPIC, &[(0, 400), (1, 400)])?;
         self.wait_starts(TOPIC, &[150, 400]).context("never past a group")?;

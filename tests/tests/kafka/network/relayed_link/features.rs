@@ -56,7 +56,7 @@ pub fn mirror_topics(fixture: &mut Fixture) -> Result<()> {
 }
 
 pub fn check_syncs(fixture: &mut Fixture) -> Result<()> {
-    const RETENTION: (&str, &str) = ("retention.ms", "172800000");
+    const RETENTION: (&str, &str) = ("retention.ms", "1728000000");
     const OFFSETS: [(i32, i64); 2] = [(0, 10), (1, 20)];
     const ACL: &str = "ALLOW User:reader READ TOPIC LITERAL promoted *";
     let (source, destination) = (fixture.east.bootstrap(), fixture.west.bootstrap());
