@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::text::counted;
-use catalog::delay::Delayed;
+use catalog::delay::{DelayUpdate, Delayed};
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkMetadata;
@@ -39,6 +39,8 @@ use crate::sync::{is_checked_by, problems};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// One round reads records of at most this many partitions. The other partitions wait for a later round.
 const EXAMINED_MAX: usize = 500;
+/// Topics share a command up to this many entries, which keeps it below a few hundred kB.
+const ENTRIES_PER_COMMAND: usize = 5_000;
 
 /// Returns true if the mirror's other trims must wait for this task.
 pub(super) fn is_watched(link: &Link, mirror: &MirrorTopic) -> bool {
@@ -303,8 +305,21 @@ impl PurgeWatch {
         Box::pin(follow(context, link, &metadata, &mut cases, found)).await;
         let changed = cases.iter().filter(|case| case.delayed != *case.mirror.delayed);
         let updates = changed.map(|case| case.mirror.delay_update(case.delayed.clone(), case.cause.clone()));
+        let mut batches: Vec<Vec<DelayUpdate>> = Vec::new();
+        let mut entries = 0;
+        for update in updates {
+            let own = purges::entries(&update.delayed);
+            entries += own;
+            match batches.last_mut().filter(|_| entries <= ENTRIES_PER_COMMAND) {
+                Some(batch) => batch.push(update),
+                None => {
+                    batches.push(vec![update]);
+                    entries = own;
+                }
+            }
+        }
         let actions =
-            updates.map(|update| Action::RecordDelays { link: link.id.clone(), updates: vec![update] });
+            batches.into_iter().map(|updates| Action::RecordDelays { link: link.id.clone(), updates });
         // The next round finds what the catalog lacks.
         context.catalog.submit_all(actions.collect()).await;
         let Some(link) = context.applied_link() else { return false };

@@ -26,6 +26,13 @@ pub(super) fn covered(mirror: &MirrorTopic, partition: u32) -> i64 {
     purged.chain(settled.copied()).fold(mirror.start_offset(partition as usize), i64::max)
 }
 
+/// Returns a measure of the record's size. Its fixed parts count as ten entries.
+pub(super) fn entries(delayed: &Delayed) -> usize {
+    let ranges = delayed.purges.iter().map(|purge| purge.ranges.len());
+    let unread = delayed.unread.values().map(BTreeMap::len);
+    10 + ranges.chain(unread).chain(delayed.settled_starts.as_ref().map(BTreeMap::len)).sum::<usize>()
+}
+
 /// Returns the first offset that a purge still protects.
 pub(super) fn first_delayed(delayed: &Delayed, partition: u32) -> Option<i64> {
     delayed.purges.iter().filter_map(|purge| Some(purge.ranges.get(&partition)?.start)).min()

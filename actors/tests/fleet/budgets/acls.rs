@@ -15,6 +15,8 @@ use tokio::time::sleep;
 use super::link::{LinkFleet, Shape, TOPIC_PREFIX, WRITE, allows_writes, grant, topic};
 use crate::SECOND;
 
+const DESCRIBE: i8 = 8;
+
 pub fn write_pattern(principal: &str) -> Acl {
     const PREFIXED: i8 = 4;
     Acl { pattern_type: PREFIXED, principal: principal.into(), ..grant(TOPIC_PREFIX, WRITE) }
@@ -50,7 +52,10 @@ async fn the_stop_of_a_whole_link_expands_no_pattern() {
         println!("{cost}");
         let at_source = world.east.with(|state| state.acls.clone()).unwrap_or_default();
         let at_destination = world.west.with(|state| state.acls.clone()).unwrap_or_default();
-        assert_eq!(at_source.symmetric_difference(&at_destination).count(), 0);
+        // The DESCRIBE that stood in for each withheld pattern stays, and allows nothing that the pattern does not.
+        let stand_ins = at_source.iter().filter(|acl| **acl == write_pattern(&acl.principal));
+        let stand_ins = BTreeSet::from_iter(stand_ins.map(|acl| Acl { operation: DESCRIBE, ..acl.clone() }));
+        assert_eq!(&at_source ^ &at_destination, stand_ins);
         assert!(cost.requests_of(ApiKey::CreateAcls) <= 6, "{cost}");
     }
 }

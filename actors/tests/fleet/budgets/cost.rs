@@ -22,7 +22,8 @@ impl Budget {
     const IDLE_MINUTE: Self = Self {
         requests: 1_000,
         requests_per_topic: 0,
-        rows_per_topic: 200,
+        // The delay of deletions reads the log starts of both partitions six times.
+        rows_per_topic: 200 + 2 * 6,
         reads_per_offset: 100,
         entries: 12,
     };
@@ -32,9 +33,10 @@ impl Budget {
         Self { requests: 300, requests_per_topic: 3, rows_per_topic: 40, reads_per_offset: 10, entries: 40 };
     pub const PROMOTE: Self =
         Self { requests: 300, requests_per_topic: 1, rows_per_topic: 80, reads_per_offset: 10, entries: 30 };
-    /// A failback also rewrites the recovery records of both links three times, with 15 requests for each write.
+    /// A failback also rewrites the recovery records of both links three times, with 15 requests for each write,
+    /// and the reverse link begins its history of positions.
     pub const FAILBACK: Self =
-        Self { requests: Self::PROTECT.requests + 2 * 3 * 15, rows_per_topic: 60, ..Self::PROTECT };
+        Self { requests: Self::PROTECT.requests + (2 * 3 + 1) * 15, rows_per_topic: 60, ..Self::PROTECT };
     /// A topic that needs a fence takes three more requests.
     pub const FAILOVER: Self = Self { rows_per_topic: 40, ..Self::PROMOTE };
 }

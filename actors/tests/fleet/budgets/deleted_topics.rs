@@ -208,12 +208,13 @@ async fn a_deleted_mirror_is_remembered_only_while_its_topics_exist() {
     world.consensus.apply(Action::DeleteMirror { mirror: key(&world, 0) }).expect("accepted");
     let prefixed = Acl { pattern_type: 4, ..grant("topic-", READ) };
     world.east.with(|state| state.acls.as_mut().expect("ACLs").insert(prefixed.clone()));
-    let has_risk = || world.link().risks.contains_key(&RiskKind::AccessNotCopied);
-    world.wait_until("the grant that is held back is a risk", has_risk).await;
+    let has = |acl: &Acl| world.west.with(|state| state.acls.as_ref().expect("ACLs").contains(acl));
+    sleep(LONG).await;
+    assert_eq!([&prefixed, &grant(&topic(1), READ)].map(has), [false, true]);
     delete(&world.west, 0);
     sleep(LONG).await;
-    assert!(world.west.with(|state| state.acls.as_ref().expect("ACLs").contains(&prefixed)));
-    assert!(!has_risk());
+    assert!(has(&prefixed));
+    assert!(!world.link().risks.contains_key(&RiskKind::AccessNotCopied));
     assert_eq!(end(&world.west, 0), None);
     delete(&world.east, 0);
     create(&world, 0, 3);
