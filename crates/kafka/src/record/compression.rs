@@ -95,6 +95,8 @@ impl Compressor {
             Encoder::Snappy(encoder) => to_xerial(encoder, &uncompressed),
             Encoder::Lz4(encoder) => {
                 encoder.write_all(&uncompressed)?;
+                // Without this, the header of a single block would get the content size, which the Java client never writes.
+                encoder.flush()?;
                 encoder.try_finish()?;
                 Ok(std::mem::take(encoder.get_mut()))
             }
