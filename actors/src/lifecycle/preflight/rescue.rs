@@ -97,7 +97,7 @@ pub fn obstacle(mirror: &MirrorTopic) -> Option<String> {
     let why = if mirror.producer.is_none() {
         "its mirror was never set up"
     } else if mirror.stop.is_some() {
-        "its mirror has stopped or is stopping; fail the link back instead"
+        "its mirror has stopped or is stopping; the plan of a failback says how its records return"
     } else if mirror
         .source_deletion
         .is_some_and(|deletion| deletion.is_deleting || deletion.is_replacement_requested)

@@ -27,6 +27,8 @@ const FULL_SAMPLE_INTERVAL: Duration = Duration::from_secs(3_600);
 const HABIT_ENDS_AFTER: Duration = Duration::from_secs(600);
 /// This many moves back in a row are no habit yet, because a rescue and a second attempt move a group too.
 const MOVES_BACK_REPORTED: u32 = 4;
+/// The offset sync sees the commits of a rescue within this time after its end.
+const RESCUE_SEEN_WITHIN_MS: i64 = 15_000;
 /// The limit for the events of one round. A reset of all groups must not displace the fleet's other events.
 const EVENTS_MAX: usize = 20;
 
@@ -75,10 +77,15 @@ impl LinkTask for PositionHistory {
             if !jumps.is_empty() {
                 // The event names this time, so the history gets an exact sample for it.
                 let is_stored = self.store(context, link, &before).await;
-                let jumps = jumps
-                    .iter()
-                    .map(|jump| describe(link, jump, is_stored.then_some(before.at_ms)))
-                    .collect();
+                let is_near_rescue = link.rescue.as_ref().is_some_and(|rescue| {
+                    rescue.ended_at_ms.is_none_or(|at_ms| before.at_ms < at_ms + RESCUE_SEEN_WITHIN_MS)
+                });
+                // To undo the move of a rescue would skip the rescued records again.
+                let text = |jump| match is_near_rescue {
+                    true => format!("{} around a rescue", describe(link, jump, None)).into(),
+                    false => describe(link, jump, is_stored.then_some(before.at_ms)),
+                };
+                let jumps = jumps.iter().map(text).collect();
                 if let Err(error) =
                     context.catalog.submit(Action::RecordJumps { link: link.id.clone(), jumps }).await
                 {

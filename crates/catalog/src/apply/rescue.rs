@@ -212,7 +212,10 @@ impl Catalog {
         mirror.source_topic_id = topic_id;
         mirror.source_epochs = Arc::default();
         let delayed = mirror.change_delayed();
-        *delayed = Delayed { revision: delayed.revision, ..Delayed::default() };
+        // The mirror's own values can be more generous than any that the source has had.
+        let former = delayed.config_changes.first().map(|change| change.before.clone());
+        let source_configs = former.or(delayed.source_configs.take());
+        *delayed = Delayed { revision: delayed.revision, source_configs, ..Delayed::default() };
         self.set_rescue_state(key, RescueState::Done)
     }
 

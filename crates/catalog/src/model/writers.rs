@@ -77,8 +77,8 @@ impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WritersUnknown => f.write_str(
-                "the mirror was created while a node ran an older version, so its former owners are not \
-                 known",
+                "the mirror was rescued, has outlasted its source or is from an older version, so its former \
+                 owners are not known",
             ),
             Self::Recovered => {
                 f.write_str("the link was recovered, and its former fleet cannot acknowledge the stop")

@@ -116,7 +116,7 @@ impl Rescue {
             output::confirm("Cancel the running rescue?", self.yes)?;
         }
         let row = client.rescue(link, body, false)?;
-        print_message("The rescue is cancelled.");
+        print_message("No rescue runs now, and none blocks a topic.");
         output::show(remote.output, &row.json, String::new)
     }
 

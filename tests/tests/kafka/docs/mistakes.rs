@@ -224,7 +224,8 @@ impl Walk<'_> {
 
     fn rescue_group(&self) -> Result<()> {
         let east = self.east.cluster.bootstrap();
-        std::thread::sleep(Duration::from_secs(6));
+        // The event of a move around a rescue has no command.
+        std::thread::sleep(Duration::from_secs(25));
         groups::commit_offsets(&east, "billing", "orders", &[(0, 0)])?;
         let mut command = String::new();
         wait_until("the reset is an event", LIMIT, || {

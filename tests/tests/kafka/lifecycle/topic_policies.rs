@@ -135,10 +135,10 @@ fn retention_raised_beyond_the_cap_shows_on_the_mirror(fixture: &Fixture) -> Res
     create_topic(&fixture.east, TOPIC, 1, &[("cleanup.policy", "compact")])?;
     fixture.cli(&format!("mirror create {TOPIC} --link {LINK}"))?;
     fixture.wait_config(TOPIC, "cleanup.policy", "compact")?;
-    for (key, value) in [FOREVER, ("cleanup.policy", "compact,delete"), ("retention.bytes", "9000000")] {
+    for (key, value) in [FOREVER, ("cleanup.policy", "compact,delete"), ("max.message.bytes", "9000000")] {
         set_topic_config(&fixture.east, TOPIC, key, value)?;
     }
-    fixture.wait_config(TOPIC, "retention.bytes", "9000000")?;
+    fixture.wait_config(TOPIC, "max.message.bytes", "9000000")?;
     let policy = own_topic_configs(&fixture.west, TOPIC)?.remove("cleanup.policy");
     ensure!(policy.as_deref() == Some("compact"), "the mirror has {policy:?} with a retention of one week");
     fixture.wait_left_out(TOPIC, &["cleanup.policy NOT_EXACT", "retention.ms DELETES_RECORDS"])?;

@@ -66,8 +66,13 @@ pub fn observe(link: &Link, mirror: &MirrorTopic, source: &Values, now_ms: i64) 
         .into_iter()
         .filter_map(|key| Some((key.to_owned(), now.get(key)?.clone())));
     let mut change = ConfigChange { at_ms: now_ms, changed: changed.collect(), before };
-    let is_delayed =
-        !change.changed.is_empty() && link.deletion_delay_ms() > 0 && !mirror.is_repartition_topic();
+    // Each of two policies deletes something that the other keeps, but the way back to the former one is no new mistake.
+    let undone = delayed.config_changes.iter().position(|old| deleting_changes(&old.before, &now).is_empty());
+    delayed.config_changes.truncate(undone.map_or(CHANGES_MAX, |index| index + 1));
+    let is_delayed = !change.changed.is_empty()
+        && undone.is_none()
+        && link.deletion_delay_ms() > 0
+        && !mirror.is_repartition_topic();
     let cause = is_delayed.then(|| describe(&change));
     if is_delayed {
         if let Some(last) = delayed.config_changes.get(CHANGES_MAX - 1).cloned() {
@@ -95,8 +100,11 @@ pub fn expire(link: &Link, delayed: &mut Delayed, now_ms: i64) {
 
 /// Returns the most generous values of the configs that delete records, whether or not the link syncs them.
 pub fn most_generous(link: &Link, mirror: &MirrorTopic, source: &Values) -> Values {
-    let changes = observe(link, mirror, source, 0).delayed.config_changes;
-    changes.iter().rev().fold(select(source), |now, change| keeping(&change.before, &now))
+    keeping_all(&observe(link, mirror, source, 0).delayed.config_changes, select(source))
+}
+
+fn keeping_all(changes: &[ConfigChange], source: Values) -> Values {
+    changes.iter().rev().fold(source, |now, change| keeping(&change.before, &now))
 }
 
 /// Returns the values that the mirror keeps in place of those in `source`.
@@ -131,12 +139,25 @@ pub fn remark_at_stop(mirror: &MirrorTopic) -> Option<String> {
     kept.extend(
         delayed.waiting_purges().next().map(|_| format!("{} offsets were deleted", delayed.purged_offsets())),
     );
+    let mut remark = format!("at the source, {}; this topic keeps its records", kept.join(", and "));
+    if let Some((first, source)) = delayed.config_changes.first().zip(delayed.source_configs.clone()) {
+        // No policy but `delete` without limits keeps everything that two policies keep.
+        let own = keeping_all(&delayed.config_changes, source);
+        let differs =
+            |key: &&str| own.get(*key).zip(first.before.get(*key)).is_some_and(|(a, b)| !same(key, a, b));
+        let list = |values: &Values| {
+            Vec::from_iter(keys().filter(differs).map(|key| format!("{key}={}", values[key]))).join(" and ")
+        };
+        remark += &match list(&own) {
+            now if now.is_empty() => " and its former configs".to_owned(),
+            now => format!(
+                ". For that it has {now} in place of {}, and can grow until you set the intended values",
+                list(&first.before)
+            ),
+        };
+    }
     (!kept.is_empty()).then(|| {
-        format!(
-            "at the source, {}; this topic keeps its records and its former configs. If the deletion was intended, \
-             repeat it here with kafka-configs.sh or kafka-delete-records.sh",
-            kept.join(", and ")
-        )
+        remark + ". If the deletion was intended, repeat it here with kafka-configs.sh or kafka-delete-records.sh"
     })
 }
 
@@ -198,9 +219,19 @@ mod tests {
         let mut case = Case::new(values("delete", 700));
         assert_eq!(case.round(&values("compact", 700), 0), values("delete", -1));
         // Only the record shows that the source may have lost records.
-        assert_eq!(case.round(&values("delete", 700), 5), values("delete", -1));
-        assert!(case.mirror.delayed.since_ms().is_some());
-        assert_eq!(case.round(&values("delete", 700), DAY + 5), values("delete", 700));
+        assert_eq!(case.round(&values("delete", 700), 5), values("delete", 700));
+        assert_eq!((case.mirror.delayed.since_ms(), case.mirror.delayed.config_changes.len()), (Some(0), 1));
+    }
+
+    #[test]
+    fn a_stop_names_the_values_that_the_topic_never_had() {
+        let mut case = Case::new(values("compact", 700));
+        case.round(&values("delete", 700), 0);
+        let remark = remark_at_stop(&case.mirror).expect("a remark");
+        let values_named = "retention.ms=-1 and cleanup.policy=delete in place of retention.ms=700 and cleanup.policy=compact";
+        assert!(remark.contains(values_named), "{remark}");
+        assert_eq!(case.round(&values("compact", 700), 5), values("compact", 700));
+        assert_eq!(remark_at_stop(&case.mirror), None);
     }
 
     #[test]

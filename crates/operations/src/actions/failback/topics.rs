@@ -121,12 +121,27 @@ impl TopicPlans<'_> {
         }
         let own_name = format!("topic '{overwritten}'");
         let of_offsets = chosen.offsets.warning.as_ref().map(|text| text.replace(&own_name, "the topic"));
-        for warning in
-            topic_warnings(&self.facts.catalog, &self.facts.back, overwritten, &chosen).chain(of_offsets)
-        {
+        let of_delay = self.delayed_deletion(mirror, &chosen);
+        let of_topic = topic_warnings(&self.facts.catalog, &self.facts.back, overwritten, &chosen);
+        for warning in of_topic.chain(of_offsets).chain(of_delay) {
             self.config_warnings.entry(warning).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));
+    }
+
+    /// Returns the warning for a mirror that has stopped while it delayed a deletion.
+    fn delayed_deletion(&self, mirror: &MirrorTopic, plan: &FailbackPlan) -> Option<String> {
+        let FailbackFacts { scope, back, .. } = self.facts;
+        let (former, new) = (&back.destination, &scope.link.destination);
+        let lacks_records = scope.kind == OperationKind::Failback
+            && plan.command.mode != FailbackMode::Restore
+            && mirror.delayed.since_ms().is_some();
+        lacks_records.then(|| {
+            format!(
+                "before the stop, '{former}' may have deleted records that '{new}' has kept, and the failback does not bring \
+                 them back; if that was a mistake, delete the topic on '{former}' first, and name it with --revive-topics"
+            )
+        })
     }
 
     /// Returns true if the former source has deleted the topic, and the request does not name it. The failback leaves an

@@ -61,11 +61,14 @@ impl Selection {
             Filters::of_globs(globs).map_err(|why| ApiError::invalid(field, why))
         };
         if body.at_ms.is_some_and(|at_ms| at_ms > now_ms) {
-            return Err(ApiError::invalid("at_ms", "lies in the future; a time without a zone is UTC"));
+            return Err(ApiError::invalid(
+                "at_ms",
+                "the time lies in the future; a time without a zone is UTC",
+            ));
         }
         if body.topics.is_empty() && body.groups.is_empty() {
             return match body.at_ms {
-                Some(_) => Err(ApiError::invalid("at_ms", "needs a selection of groups or topics")),
+                Some(_) => Err(ApiError::invalid("at_ms", "a time needs a selection of groups or topics")),
                 None => Ok(None),
             };
         }

@@ -164,3 +164,17 @@ async fn a_recreated_topic_whose_copy_was_read_is_protected_again_after_the_dela
     standby.protected().await;
     assert_eq!(records(standby.west()), records(standby.east()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failback_says_how_the_kept_records_return() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::DeleteRecords).await;
+    sleep(NOTICED_WITHIN).await;
+    complete(&standby, OPERATION, "failover", json!({})).await;
+    let plan = standby.post(&format!("{OPERATION}:failback?validate_only=true"), json!({})).await.body;
+    assert!(plan.to_string().contains("delete the topic on 'east' first"), "{plan:#}");
+    standby.make(Mistake::Deletion).await;
+    complete(&standby, OPERATION, "failback", json!({"revive_topics": [TOPIC]})).await;
+    sleep(NOTICED_WITHIN).await;
+    assert_eq!(records(standby.east()).len() as i64, RECORDS * 2);
+}

@@ -182,3 +182,38 @@ async fn a_second_reset_is_an_event_and_a_habit_is_none() {
     }
     assert_eq!(counts, [1, 2, 3, 4, 4, 4]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_that_was_put_back_is_no_new_mistake() {
+    const DECADES: &str = "3000000000000";
+    let standby = Standby::start(true).await;
+    standby.set_config("deletion.delay.ms", "0").await;
+    configure(standby.east(), "retention.ms", DECADES);
+    sleep(NOTICED_WITHIN).await;
+    standby.set_config("deletion.delay.ms", "86400000").await;
+    for deletes in [false, true] {
+        standby.make(Mistake::Compaction).await;
+        sleep(NOTICED_WITHIN).await;
+        assert_eq!(config(standby.west(), "retention.ms"), "-1");
+        match deletes {
+            true => standby.make(Mistake::Deletion).await,
+            false => configure(standby.east(), "cleanup.policy", "delete"),
+        }
+        sleep(NOTICED_WITHIN).await;
+        standby.rescue(of_topic()).await;
+        sleep(NOTICED_WITHIN * 2).await;
+        assert_eq!([standby.east(), standby.west()].map(|site| config(site, "retention.ms")), [DECADES; 2]);
+        assert_eq!(standby.plan(json!({})).await["topics"], json!([]), "{deletes}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_event_advises_to_undo_a_rescue() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::DeleteRecords).await;
+    sleep(NOTICED_WITHIN * 2).await;
+    standby.rescue(of_topic()).await;
+    sleep(NOTICED_WITHIN * 2).await;
+    let events = standby.events("GROUP_JUMPED").await;
+    assert!(!events.iter().any(|event| event.contains("moved back") && event.contains("undo")), "{events:?}");
+}
