@@ -89,6 +89,7 @@ pub fn restored<'a>(
 
 fn next_steps(catalog: &Catalog, link: &Link, rescue: &Rescue) -> Vec<RescueStep> {
     let back = rescue.back.as_ref().and_then(|back| catalog.links.get(back));
+    let awaited = rescue.awaited_groups();
     let step = |name: &Arc<str>, source_topic: &str| {
         let fail = |why: &str| Some(RescueStep::Fail(name.clone(), why.into()));
         let Some(mirror) = restored(catalog, rescue, source_topic) else {
@@ -110,7 +111,9 @@ fn next_steps(catalog: &Catalog, link: &Link, rescue: &Rescue) -> Vec<RescueStep
                 });
                 (!is_unfinished).then(|| RescueStep::Finish(name.clone()))
             }
-            (MirrorStatus::Active, None) => Some(RescueStep::Open(name.clone())),
+            (MirrorStatus::Active, None) if !awaited.contains_key(&**name) => {
+                Some(RescueStep::Open(name.clone()))
+            }
             _ => None,
         }
     };

@@ -11,7 +11,6 @@ use catalog::{Link, MirrorStatus, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::config::fill_rates::FillWork;
-use data_path::config::topic::reversal::deleting_changes;
 use data_path::config::topic::{self, Values, cleaning, delay, durability, overrides};
 use kafka::api::topics::{self, ConfigValue};
 use kafka::{Client, ErrorCode};
@@ -127,6 +126,8 @@ pub struct TopicReading<'a> {
 pub struct TopicPlan {
     pub command: TopicRescue,
     pub fill: FillWork,
+    /// The topic's cleanup policy, if the source has had another one within the delay.
+    pub chosen_policy: Option<String>,
 }
 
 impl TopicReading<'_> {
@@ -193,23 +194,15 @@ impl TopicReading<'_> {
     /// Returns the values that the source had before its mistake.
     fn former_values(&self, link: &Link, at_source: Option<&Configs>) -> Result<Values, String> {
         let Some(now) = at_source.filter(|_| self.original().is_some()).map(topic::values) else {
-            let first = self.mirror.delayed.config_changes.first();
-            return Ok(
-                first.map_or_else(|| delay::last_known(link, self.mirror), |change| change.before.clone())
-            );
+            let last = delay::last_known(link, self.mirror);
+            return Ok(delay::before_changes(&self.mirror.delayed.config_changes, last));
         };
         let changes = delay::observe(link, self.mirror, &now, 0).delayed.config_changes;
-        for change in &changes {
-            let former = deleting_changes(&change.before, &now)
-                .into_iter()
-                .filter_map(|key| Some(format!("{key}={}", change.before.get(key)?)));
-            let former = Vec::from_iter(former).join(" and ");
-            if !former.is_empty() {
-                return Err(format!(
-                    "the source still deletes the records, and whatever has changed its configs may do so again; first \
-                     set {former} there"
-                ));
-            }
+        if let Some(former) = delay::to_put_back(&changes, &now) {
+            return Err(format!(
+                "the source still deletes the records, and whatever has changed its configs may do so again; first \
+                 set {former} there"
+            ));
         }
         Ok(delay::keys().filter_map(|key| Some((key.to_owned(), now.get(key)?.clone()))).collect())
     }
@@ -239,6 +232,8 @@ impl TopicReading<'_> {
         let mut values = topic_configs(&found, &request, &include).map_err(|error| error.to_string())?;
         // The standby may have its own values, or generous ones for the delay.
         let mut former = self.former_values(link, original)?;
+        let has_switched = mirror.delayed.config_changes.iter().any(delay::switches_compaction);
+        let chosen_policy = former.get(topic::POLICY).filter(|_| has_switched).cloned();
         let minimum =
             mirror.facts.source.and_then(|layout| layout.min_in_sync).filter(|minimum| *minimum > 1);
         former.extend(minimum.map(|minimum| (durability::MIN_IN_SYNC.to_owned(), minimum.to_string())));
@@ -279,6 +274,7 @@ impl TopicReading<'_> {
         Ok(TopicPlan {
             command: TopicRescue { mirror: new, producer: mirror.producer, topic_id, ends },
             fill: estimate.prefix_work(),
+            chosen_policy,
         })
     }
 }

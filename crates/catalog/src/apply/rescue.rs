@@ -204,17 +204,19 @@ impl Catalog {
         cause: &Cause,
     ) -> Result<(), CommandError> {
         let stopped = self.mirror(restored).filter(|mirror| mirror.status == MirrorStatus::Stopped);
-        let topic_id = stopped
-            .ok_or_else(|| CommandError::Stale(format!("mirror topic '{}'", restored.topic)))?
-            .destination_topic_id;
+        let stopped =
+            stopped.ok_or_else(|| CommandError::Stale(format!("mirror topic '{}'", restored.topic)))?;
+        let (topic_id, configs) = (stopped.destination_topic_id, stopped.configs.clone());
         self.apply_part(Action::ResumeMirror { mirror: key.clone() }, cause)?;
         let mirror = self.mirror_mut(key)?;
         mirror.source_topic_id = topic_id;
         mirror.source_epochs = Arc::default();
         let delayed = mirror.change_delayed();
-        // The mirror's own values can be more generous than any that the source has had.
-        let former = delayed.config_changes.first().map(|change| change.before.clone());
-        let source_configs = former.or(delayed.source_configs.take());
+        // The values of the restored topic are no new change.
+        let mut source_configs = delayed.source_configs.take();
+        for (key, known) in source_configs.iter_mut().flatten() {
+            configs.get(key).into_iter().for_each(|restored| known.clone_from(restored));
+        }
         *delayed = Delayed { revision: delayed.revision, source_configs, ..Delayed::default() };
         self.set_rescue_state(key, RescueState::Done)
     }

@@ -3,7 +3,7 @@
 //! The topic's mirror waits as a kept copy. A *rescue link* restores the source topic from that copy, and promotes it.
 //! The mirror then continues with the new topic, and the rescue link is removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -108,6 +108,16 @@ pub enum RescueStep {
 impl Rescue {
     pub fn is_rescuing(&self, topic: &str) -> bool {
         self.topics.get(topic).is_some_and(|topic| topic.state == RescueState::Running)
+    }
+
+    /// Returns the groups that have not got their positions yet, by topic. Such a topic stays closed to its producers, so that
+    /// a consumer which has started at its reset position cannot go unnoticed.
+    pub fn awaited_groups(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut awaited = BTreeMap::<_, BTreeSet<_>>::new();
+        for (key, _) in self.positions.iter().filter(|(_, saved)| !saved.is_committed) {
+            awaited.entry(&*key.topic).or_default().insert(key.group.as_str());
+        }
+        awaited
     }
 
     pub fn running_topics(&self) -> impl Iterator<Item = (&Arc<str>, &RescuedTopic)> {

@@ -7,7 +7,7 @@ use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{OperationState, RescueRow, RescuedTopicRow, text};
 use assessment::snapshot::FleetSnapshot;
 use catalog::rescue::{Rescue, RescueState};
-use catalog::{Catalog, Link, MirrorKey};
+use catalog::{Catalog, Link, MirrorKey, MirrorStatus};
 
 use super::link_operation::source_name;
 
@@ -25,12 +25,23 @@ pub fn row(catalog: &Catalog, link: &Link, rescue: &Rescue, snapshot: &FleetSnap
         number: Some(rescue.number),
         ..RescueRow::new(state(rescue), source_name(catalog, link))
     };
+    let awaited = rescue.awaited_groups();
+    let is_copied = |source_topic: &str| {
+        restored(catalog, rescue, source_topic).is_some_and(|mirror| mirror.status == MirrorStatus::Active)
+    };
     for (name, topic) in &rescue.topics {
         let (state, detail) = match &topic.state {
             RescueState::Done => {
                 (OperationState::Done, "the source has the topic, and its mirror runs".to_owned())
             }
             RescueState::Failed(why) => (OperationState::Failed, why.to_string()),
+            RescueState::Running
+                if is_copied(&topic.source_topic)
+                    && let Some(groups) = awaited.get(&**name) =>
+            {
+                let groups = text::groups(groups.iter(), MESSAGE_NAMES_MAX);
+                (OperationState::Running, format!("opens once {groups} can be given the former positions"))
+            }
             RescueState::Running => {
                 let key =
                     rescue.back.clone().map(|link| MirrorKey { link, topic: topic.source_topic.clone() });

@@ -66,13 +66,9 @@ pub fn observe(link: &Link, mirror: &MirrorTopic, source: &Values, now_ms: i64) 
         .into_iter()
         .filter_map(|key| Some((key.to_owned(), now.get(key)?.clone())));
     let mut change = ConfigChange { at_ms: now_ms, changed: changed.collect(), before };
-    // Each of two policies deletes something that the other keeps, but the way back to the former one is no new mistake.
-    let undone = delayed.config_changes.iter().position(|old| deleting_changes(&old.before, &now).is_empty());
-    delayed.config_changes.truncate(undone.map_or(CHANGES_MAX, |index| index + 1));
-    let is_delayed = !change.changed.is_empty()
-        && undone.is_none()
-        && link.deletion_delay_ms() > 0
-        && !mirror.is_repartition_topic();
+    // A return to the former policy is delayed too, because no link knows which of the two changes was the mistake.
+    let is_delayed =
+        !change.changed.is_empty() && link.deletion_delay_ms() > 0 && !mirror.is_repartition_topic();
     let cause = is_delayed.then(|| describe(&change));
     if is_delayed {
         if let Some(last) = delayed.config_changes.get(CHANGES_MAX - 1).cloned() {
@@ -81,16 +77,41 @@ pub fn observe(link: &Link, mirror: &MirrorTopic, source: &Values, now_ms: i64) 
         }
         delayed.config_changes.push(change);
     }
-    // A value that was put back delays nothing, and a purge reports what it has deleted. Compaction leaves no such trace.
+    // A limit that was put back delays nothing, and a purge reports what it has deleted. Compaction leaves no such trace.
     delayed
         .config_changes
-        .retain(|change| has_compacted(change) || !deleting_changes(&change.before, &now).is_empty());
+        .retain(|change| switches_compaction(change) || !deleting_changes(&change.before, &now).is_empty());
     delayed.source_configs = Some(now);
     Observed { delayed, cause }
 }
 
-fn has_compacted(change: &ConfigChange) -> bool {
-    is_compacted(&change.changed) && !is_compacted(&change.before)
+/// Returns true if the change has turned compaction on or off.
+pub fn switches_compaction(change: &ConfigChange) -> bool {
+    change.changed.contains_key(POLICY) && is_compacted(&change.changed) != is_compacted(&change.before)
+}
+
+/// Returns the values from before a mistake: the policy that the first change has ended, and the most generous limits that
+/// the source has had with it. `last` are the source's last known values.
+pub fn before_changes(changes: &[ConfigChange], last: Values) -> Values {
+    let Some(first) = changes.first() else { return last };
+    let all = changes.iter().map(|change| &change.before).chain([&last]);
+    all.filter(|values| is_compacted(values) == is_compacted(&first.before))
+        .fold(first.before.clone(), |former, values| keeping(&former, values))
+}
+
+/// Names the former values without which the source, which has `now`, would delete the rescued records again.
+///
+/// Each of two policies deletes something that the other keeps. If the source has returned to one of them, only the values
+/// that it has had with that policy count.
+pub fn to_put_back(changes: &[ConfigChange], now: &Values) -> Option<String> {
+    let has_policy = |change: &&ConfigChange| is_compacted(&change.before) == is_compacted(now);
+    let has_returned = changes.iter().any(|change| switches_compaction(change) && has_policy(&change));
+    let relevant =
+        Vec::from_iter(changes.iter().filter(|change| !has_returned || has_policy(change)).cloned());
+    let former = before_changes(&relevant, now.clone());
+    let lacking = deleting_changes(&former, now).into_iter();
+    let lacking = Vec::from_iter(lacking.filter_map(|key| Some(format!("{key}={}", former.get(key)?))));
+    (!lacking.is_empty()).then(|| lacking.join(" and "))
 }
 
 /// Drops the changes whose delay is over.
@@ -140,11 +161,11 @@ pub fn remark_at_stop(mirror: &MirrorTopic) -> Option<String> {
         delayed.waiting_purges().next().map(|_| format!("{} offsets were deleted", delayed.purged_offsets())),
     );
     let mut remark = format!("at the source, {}; this topic keeps its records", kept.join(", and "));
-    if let Some((first, source)) = delayed.config_changes.first().zip(delayed.source_configs.clone()) {
+    if let Some(source) = delayed.source_configs.clone().filter(|_| !delayed.config_changes.is_empty()) {
+        let former = before_changes(&delayed.config_changes, source.clone());
         // No policy but `delete` without limits keeps everything that two policies keep.
         let own = keeping_all(&delayed.config_changes, source);
-        let differs =
-            |key: &&str| own.get(*key).zip(first.before.get(*key)).is_some_and(|(a, b)| !same(key, a, b));
+        let differs = |key: &&str| own.get(*key).zip(former.get(*key)).is_some_and(|(a, b)| !same(key, a, b));
         let list = |values: &Values| {
             Vec::from_iter(keys().filter(differs).map(|key| format!("{key}={}", values[key]))).join(" and ")
         };
@@ -152,7 +173,7 @@ pub fn remark_at_stop(mirror: &MirrorTopic) -> Option<String> {
             now if now.is_empty() => " and its former configs".to_owned(),
             now => format!(
                 ". For that it has {now} in place of {}, and can grow until you set the intended values",
-                list(&first.before)
+                list(&former)
             ),
         };
     }
@@ -218,9 +239,29 @@ mod tests {
         assert_eq!(Case::new(values("compact", 700)).round(&values("delete", 700), 0), values("delete", -1));
         let mut case = Case::new(values("delete", 700));
         assert_eq!(case.round(&values("compact", 700), 0), values("delete", -1));
-        // Only the record shows that the source may have lost records.
-        assert_eq!(case.round(&values("delete", 700), 5), values("delete", 700));
-        assert_eq!((case.mirror.delayed.since_ms(), case.mirror.delayed.config_changes.len()), (Some(0), 1));
+        // The return may be the mistake, so it has its own deadline.
+        assert_eq!(case.round(&values("delete", 700), 5), values("delete", -1));
+        assert_eq!(case.round(&values("delete", 700), DAY), values("delete", -1));
+        assert_eq!(case.round(&values("delete", 700), DAY + 5), values("delete", 700));
+    }
+
+    #[test]
+    fn a_rescue_needs_a_former_policy_with_its_most_generous_limits() {
+        let mut case = Case::new(values("delete", 700));
+        for (policy, retention_ms, lacking) in [
+            ("delete", 1, "retention.ms=700"),
+            ("compact", 1, "cleanup.policy=delete"),
+            ("delete", 1, "retention.ms=700"),
+            ("delete", 700, ""),
+            ("compact", 700, ""),
+            ("compact,delete", 700, "cleanup.policy=compact"),
+        ] {
+            let now = values(policy, retention_ms);
+            case.round(&now, 0);
+            let changes = &case.mirror.delayed.config_changes;
+            assert_eq!(to_put_back(changes, &now).unwrap_or_default(), lacking, "{now:?}");
+            assert_eq!(before_changes(changes, now), values("delete", 700));
+        }
     }
 
     #[test]
@@ -230,7 +271,7 @@ mod tests {
         let remark = remark_at_stop(&case.mirror).expect("a remark");
         let values_named = "retention.ms=-1 and cleanup.policy=delete in place of retention.ms=700 and cleanup.policy=compact";
         assert!(remark.contains(values_named), "{remark}");
-        assert_eq!(case.round(&values("compact", 700), 5), values("compact", 700));
+        assert_eq!(case.round(&values("delete", 700), DAY), values("delete", 700));
         assert_eq!(remark_at_stop(&case.mirror), None);
     }
 

@@ -18,6 +18,7 @@ use catalog::rescue::RescueRequest;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
 use data_path::clusters::log_offsets::OffsetKind;
 use data_path::config::link_size::LinkSize;
+use data_path::config::topic::delay::to_put_back;
 use kafka::Client;
 use offset_rules::history::Snapshot;
 use settings::filters::Filters;
@@ -107,7 +108,14 @@ fn topic_row(link: &Link, mirror: &MirrorTopic, refusal: Option<String>) -> Resc
 
 /// Lists what could be brought back. It asks no cluster.
 pub(super) fn listing(catalog: &Catalog, link: &Link) -> RescueRow {
-    let topics = candidates(link).map(|mirror| topic_row(link, mirror, topics::obstacle(mirror))).collect();
+    let listed = |mirror: &Arc<MirrorTopic>| {
+        let mut row = topic_row(link, mirror, topics::obstacle(mirror));
+        let known = mirror.delayed.source_configs.as_ref().filter(|_| mirror.source_deletion.is_none());
+        let lacking = known.and_then(|now| to_put_back(&mirror.delayed.config_changes, now));
+        row.detail.extend(lacking.map(|former| format!("; a rescue needs {former} at the source")));
+        row
+    };
+    let topics = candidates(link).map(listed).collect();
     let running =
         link.running_rescue().map(|_| "a rescue is running; repeat its command to wait for it".to_owned());
     RescueRow {
@@ -364,6 +372,7 @@ impl Plan {
         row.fill = fills::forecast(works, if prepares { Preparing::Chosen } else { Preparing::Offered });
         (row.groups, row.positions_at_ms) = (self.positions.rows(), self.positions_at_ms);
         row.warnings = [&self.warnings[..], &self.positions.warnings[..]].concat();
+        row.warnings.extend(self.policy_warnings(link));
         if !other_links.is_empty() {
             let links = text::named("link", other_links.iter(), MESSAGE_NAMES_MAX);
             row.warnings.push(format!(
@@ -375,6 +384,24 @@ impl Plan {
             row.state = OperationState::Refused;
         }
         row
+    }
+
+    /// The rescue ends the delay, and no link knows which of two policies was the mistake.
+    fn policy_warnings(&self, link: &Link) -> Vec<String> {
+        let mut by_policy = BTreeMap::<_, Vec<_>>::new();
+        for (name, topic) in &self.topics {
+            if let Some((policy, mirror)) = topic.plan.chosen_policy.as_ref().zip(link.mirror_or_copy(name)) {
+                by_policy.entry(policy).or_default().push(&mirror.source_topic);
+            }
+        }
+        let warning = |(policy, topics): (&String, Vec<&Arc<str>>)| {
+            format!(
+                "the cleanup policy of {} has changed within the delay; a rescued topic returns with \
+                 cleanup.policy={policy}, and its mirror then has that policy too",
+                text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)
+            )
+        };
+        by_policy.into_iter().map(warning).collect()
     }
 
     fn obstacles(&self, row: &RescueRow) -> Vec<String> {

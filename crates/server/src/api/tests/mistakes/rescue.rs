@@ -107,6 +107,11 @@ async fn a_harmful_config_a_running_group_and_a_healthy_topic_are_refused() {
     assert_mentions(&refusal(json!({"topics": ["oders"]})).await, "no copy of topic 'oders'");
     standby.make(Mistake::ShortRetention).await;
     assert_mentions(&refusal(of_topic()).await, "first set retention.ms=-1");
+    sleep(NOTICED_WITHIN).await;
+    assert_mentions(
+        &standby.plan(json!({})).await["topics"][0]["detail"],
+        "needs retention.ms=-1 at the source",
+    );
     standby.put_configs_back();
     standby.east().join(GROUP).await;
     assert_mentions(&refusal(of_topic()).await, "stop the consumers of group 'billing'");
@@ -183,14 +188,78 @@ async fn a_second_reset_is_an_event_and_a_habit_is_none() {
     assert_eq!(counts, [1, 2, 3, 4, 4, 4]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_policy_that_was_put_back_is_no_new_mistake() {
-    const DECADES: &str = "3000000000000";
+/// A retention that is limited, and keeps the records of the tests.
+const DECADES: &str = "3000000000000";
+
+async fn with_limited_retention() -> Standby {
     let standby = Standby::start(true).await;
     standby.set_config("deletion.delay.ms", "0").await;
     configure(standby.east(), "retention.ms", DECADES);
     sleep(NOTICED_WITHIN).await;
     standby.set_config("deletion.delay.ms", "86400000").await;
+    standby
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_return_to_a_former_policy_is_delayed_and_can_be_rescued() {
+    let standby = with_limited_retention().await;
+    for policy in ["compact", "delete", "compact"] {
+        configure(standby.east(), "cleanup.policy", policy);
+        sleep(NOTICED_WITHIN).await;
+        let kept = ["cleanup.policy", "retention.ms"].map(|key| config(standby.west(), key));
+        assert_eq!(kept, ["delete", "-1"], "after {policy}");
+    }
+    let warnings = standby.plan(of_topic()).await["warnings"].to_string();
+    assert!(warnings.contains("returns with cleanup.policy=compact"), "{warnings}");
+    standby.rescue(of_topic()).await;
+    sleep(NOTICED_WITHIN * 2).await;
+    assert_eq!([standby.east(), standby.west()].map(|site| config(site, "cleanup.policy")), ["compact"; 2]);
+    assert_eq!(standby.plan(json!({})).await["topics"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compaction_after_a_shorter_retention_can_be_rescued_when_both_are_back() {
+    for deletes in [false, true] {
+        let standby = with_limited_retention().await;
+        for (key, value) in [("retention.ms", "2000000000000"), ("cleanup.policy", "compact")] {
+            configure(standby.east(), key, value);
+            sleep(NOTICED_WITHIN).await;
+        }
+        configure(standby.east(), "cleanup.policy", "delete");
+        configure(standby.east(), "retention.ms", DECADES);
+        sleep(NOTICED_WITHIN).await;
+        assert!(standby.protection().await.contains("from delete to compact"));
+        if deletes {
+            standby.make(Mistake::Deletion).await;
+            sleep(NOTICED_WITHIN).await;
+        }
+        standby.rescue(of_topic()).await;
+        assert_eq!(config(standby.east(), "retention.ms"), DECADES, "{deletes}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_stays_closed_until_its_groups_have_their_positions() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::DeleteRecords).await;
+    sleep(NOTICED_WITHIN).await;
+    standby.begin(of_topic()).await;
+    standby.east().join(GROUP).await;
+    sleep(NOTICED_WITHIN * 4).await;
+    let rescue = standby.get(RESCUE).await.body;
+    assert_mentions(&rescue["topics"][0]["detail"], "opens once group 'billing'");
+    assert_mentions(&rescue["obstacles"][0], "stop its consumers");
+    assert_ne!(denies(standby.east()), []);
+
+    // The member's session ends.
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(standby.ended().await["state"], "DONE");
+    assert_eq!((positions(standby.east()), denies(standby.east())), (vec![Some(READ); 2], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_that_was_put_back_is_rescued_once() {
+    let standby = with_limited_retention().await;
     for deletes in [false, true] {
         standby.make(Mistake::Compaction).await;
         sleep(NOTICED_WITHIN).await;
