@@ -63,7 +63,8 @@ fn blocks_on_return(catalog: &Catalog, link: &Link, block_writes: Option<bool>) 
 fn block_notice(catalog: &Catalog, link: &Link) -> String {
     format!(
         "if '{}' is down and returns, an ACL denies all writes there to each topic that clients have written to on '{}' by \
-         then, provided that Lockstep may create ACLs there. A revert or a failback removes it",
+         then, provided that Lockstep may create ACLs there. An idle cluster that restarts while Lockstep cannot reach it \
+         counts as down. A revert or a failback removes the ACL",
         source_name(catalog, link),
         link.destination
     )
