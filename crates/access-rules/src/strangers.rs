@@ -1,13 +1,14 @@
 //! Finds the ACLs that cover a mirror at the destination, although their authors did not mean that topic (ADR 32).
 
 use catalog::homes::OwnAcl;
+use catalog::routes::Hop;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission};
 
 use crate::record::binding;
 
 /// Returns the other link that mirrors the topic, if the ACL comes from no cluster from which the topic's records have
-/// ever come. The ACL has its destination form.
+/// ever come, or is the DENY of a former host. The ACL has its destination form.
 pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &str) -> Option<&'a Link> {
     let routes = catalog.routes();
     let hop = routes.mirrors_at(&link.destination_cluster_id, topic).find(|hop| hop.is_copy())?;
@@ -17,7 +18,27 @@ pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &
     let feeders = routes.feeders(&link.destination_cluster_id, &hop.mirror.name);
     let has_same_origin = feeders.contains(&*link.source_cluster_id)
         || routes.acl_route(link, &binding(acl)).iter().any(|cluster| feeders.contains(&**cluster));
-    (!has_same_origin).then_some(hop.link)
+    (!has_same_origin || is_deny_of_former_host(catalog, link, acl, hop)).then_some(hop.link)
+}
+
+/// Returns true if the link's source had this DENY before the topic came there, and the records of `hop` no longer pass
+/// that cluster.
+fn is_deny_of_former_host(catalog: &Catalog, link: &Link, acl: &Acl, hop: Hop<'_>) -> bool {
+    let routes = catalog.routes();
+    let had_it_before = |arriving: &Link| {
+        arriving.mirrors.contains_key(&hop.mirror.name)
+            && arriving
+                .homes
+                .own
+                .as_ref()
+                .is_some_and(|own| own.acls.get(&binding(acl)) == Some(&OwnAcl::OnlyHere))
+    };
+    acl.permission == Permission::Deny
+        && routes.arriving_at(&link.source_cluster_id).any(had_it_before)
+        && routes
+            .to_origin(hop.link, &hop.mirror.source_topic)
+            .iter()
+            .all(|earlier| earlier.link.source_cluster_id != link.source_cluster_id)
 }
 
 /// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy of the same origin. The

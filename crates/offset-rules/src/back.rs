@@ -11,14 +11,18 @@ use crate::plan::Author;
 use crate::settings::OffsetSettings;
 
 /// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
-/// mirror that has stopped, or a former source whose link would overwrite the commit instead of passing it on.
+/// mirror that is stopping or has stopped without taking the clients, or a former source whose link would overwrite the
+/// commit instead of passing it on.
 pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
     let mut upstream = catalog.routes().mirrors_at(&link.source_cluster_id, &mirror.source_topic);
     let overwrites = |hop: Hop<'_>| {
         catalog.routes().leads_home(hop.link, hop.mirror)
             && OffsetSettings::of(&hop.link.configs).is_some_and(|settings| !settings.syncs_back)
     };
-    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy() || overwrites(hop))
+    let is_new_home = |hop: Hop<'_>| {
+        !hop.link.is_reverse_of(link) && (hop.mirror.is_promoted() || hop.mirror.has_taken_clients())
+    };
+    upstream.all(|hop| is_new_home(hop) || (hop.is_copy() && !hop.mirror.is_fenced() && !overwrites(hop)))
 }
 
 /// A position on a mirror that is not known to be Lockstep's.
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_topic_that_is_a_stopped_mirror_gets_no_commit() {
+    fn a_source_topic_that_is_a_stopped_mirror_without_clients_gets_no_commit() {
         let link = fixture::link(&[("orders", vec![])]);
         let may_write = |status| {
             let mut upstream =

@@ -269,3 +269,18 @@ fn a_write_pattern_returns_with_a_topic_that_was_born_in_a_third_cluster() {
     let before = [Create(ORDERS), Grant(WriteFamily(East)), Create(Stream(West, A))];
     assert_no_fault(&[Edge(East, West, Plain), Edge(West, South, Plain)], &before, &events);
 }
+
+#[test]
+fn the_deny_of_a_former_host_does_not_come_home_through_a_third_cluster() {
+    let pairs = [(East, West), (East, South), (West, East), (West, South), (South, West)];
+    let before = [Create(ORDERS), Create(Stream(West, A)), Grant(Distrust(South, ORDERS))];
+    let events = [
+        Switch(Via(East, South, 0), Unasked),
+        Grant(Read(ORDERS)),
+        Failover(Via(South, East, 0)),
+        Resume,
+        Switch(OUT, Unasked),
+        Leave(HOME),
+    ];
+    assert_no_fault(&pairs.map(|(from, to)| Edge(from, to, Plain)), &before, &events);
+}

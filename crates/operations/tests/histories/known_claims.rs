@@ -346,3 +346,21 @@ fn a_missed_group_is_no_own_reader_although_another_link_has_copied_it() {
         [&missed[..], &[Drill(home, shared), Resume, Switch(Via(East, West, 1), Unasked), Settle]].concat();
     assert_no_fault(&[Edge(East, West, Split)], &[Create(ORDERS), Create(Stream(East, B))], &events);
 }
+
+#[test]
+fn commits_go_back_to_a_source_that_a_migration_has_promoted() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(East, South, Prefixed),
+        Edge(West, East, Plain),
+        Edge(South, East, Prefixed),
+    ];
+    let events = [
+        Switch(OUT, Unasked),
+        Migrate(Via(West, East, 0), Unasked),
+        Failover(Via(East, South, 0)),
+        Consume(JOB),
+        Resume,
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS)], &events);
+}

@@ -95,8 +95,9 @@ impl World {
                 None,
             );
         }
-        // A failover can have left the group's starts behind.
-        if group.is_share_group() && !self[home.0].starts.contains_key(&group.id()) {
+        // A failover can have left the group's starts or offsets behind. Until it runs again, it looks like the destination's.
+        let lacks_starts = group.is_share_group() && !self[home.0].starts.contains_key(&group.id());
+        if lacks_starts || self.judge.left_unsynced.contains(&group) {
             self.consume(group)?;
         }
         self.produce(stream, 1);

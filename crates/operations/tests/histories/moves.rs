@@ -141,8 +141,10 @@ impl World {
         self.phase = Phase::Outage(id.clone(), source(&link));
         self.run(id, OperationRequest::FailOver)?;
         if link.prefix().is_empty() {
-            self.repeat_missed_rules(&self.copies(&link));
-            return self.move_clients(&link, self.copies(&link));
+            let moved = self.copies(&link);
+            self.repeat_missed_rules(&moved);
+            self.end_carrying(&moved);
+            return self.move_clients(&link, moved);
         }
         for (stream, place) in self.copies(&link) {
             let group = Group(stream.0, Reader::Job);
@@ -154,6 +156,14 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A whole link takes its groups along, so one that has to stay behind cannot work on its mirrors.
+    fn end_carrying(&mut self, moved: &[(Stream, Place)]) {
+        let shared = |stream: &Stream| Group(stream.0, Reader::Shared);
+        for (stream, _) in moved.iter().filter(|(stream, _)| shared(stream).streams().contains(stream)) {
+            self.judge.carried.remove(&shared(stream));
+        }
     }
 
     fn move_clients(&mut self, link: &Link, moved: Vec<(Stream, Place)>) -> Played {
@@ -255,6 +265,12 @@ impl World {
         for rule in self.judge.revoked.clone() {
             self.delete_acl(site, &rule.acl());
         }
+        // The manual says to revoke the moved users' grants on groups in both clusters.
+        for kept in self.judge.kept_grants.clone() {
+            if self.judge.rules.values().all(|made| made.acl != kept) {
+                self.delete_acl(site, &kept);
+            }
+        }
         for made in self.judge.rules.values_mut() {
             made.sites.extend(&self.sites);
             made.is_disowned = true;
@@ -329,9 +345,8 @@ impl World {
             return Ok(());
         }
         let request = accepted?;
-        // The whole link takes its groups along, so one that has to stay behind cannot work on its mirrors.
-        for (stream, _) in moved.iter().filter(|_| wave.is_none()) {
-            self.judge.carried.remove(&Group(stream.0, Reader::Shared));
+        if wave.is_none() {
+            self.end_carrying(&moved);
         }
         if let OperationRequest::Carrying { groups, .. } = &request {
             let shared = self.sites.iter().map(|site| Group(*site, Reader::Shared));
