@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use catalog::homes::{OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic, WayBack};
 use catalog::ownership::recorded_link;
+use catalog::stop::StopKind;
 use catalog::{Action, Catalog, Link, PersistentMap};
 use kafka::api::acls::{Acl, Permission};
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
-use crate::grants::{Topics, grants_change, is_lockstep_topic, is_topic_pattern, matching};
+use crate::grants::{Topics, covers_any, grants_change, is_lockstep_topic, is_topic_pattern, matching};
 use crate::mirrors::{covers_a_mirror, is_mirrored};
 use crate::other_links::own_denies;
 use crate::own_topics::ReadTopics;
@@ -158,11 +159,20 @@ impl Reading {
 
 /// Returns those of the topics that have appeared under a copied pattern while the link's clients were at the destination.
 fn new_guests(catalog: &Catalog, link: &Link, topics: &ReadTopics) -> Topics {
-    let Some(before) = link.homes.own.as_ref().filter(|_| link.guests.are_unlisted) else {
-        return Topics::new();
-    };
+    let Some(before) = &link.homes.own else { return Topics::new() };
     let new = Topics::from_iter(topics.keys().filter(|topic| !before.topics.contains_key(*topic)).cloned());
+    if new.is_empty() {
+        return new;
+    }
     let mut grants = record::written(catalog, &link.id);
+    if !link.guests.are_unlisted {
+        // The clients of a promoted topic stay when its mirror is deleted.
+        let stopped = catalog.acls.get(&link.id).into_iter().flat_map(|record| record.stopped.iter());
+        let promoted =
+            stopped.filter(|(topic, kind)| **kind == StopKind::Promote && !is_mirrored(catalog, link, topic));
+        let promoted = Topics::from_iter(promoted.map(|(topic, _)| topic.clone()));
+        grants.retain(|acl| covers_any(acl, &promoted));
+    }
     // The clients' return has replaced their write patterns with literal grants.
     grants.retain(|acl| (acl.permission == Permission::Allow && is_topic_pattern(acl)) || grants_change(acl));
     grants.iter().flat_map(|grant| matching(&new, grant)).cloned().collect()

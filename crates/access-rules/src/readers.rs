@@ -131,12 +131,14 @@ impl<'a> ReaderInput<'a> {
             && (is_way_back(self.link) || !self.catalog.routes().opposite(self.link).any(is_way_back))
     }
 
-    /// Returns true if a link copies this grant of the destination to the source.
+    /// Returns true if a link copies this grant of the destination to the source. A reverse link has inherited the filters
+    /// of a deleted original.
     fn travels(self, grant: &Acl) -> bool {
-        let mut outward = self.catalog.routes().opposite(self.link);
-        outward.any(|link| {
+        let selects = |link: &Link| {
             AclSettings::of(&link.configs).is_some_and(|settings| settings.filters.includes(grant))
-        })
+        };
+        let mut outward = self.catalog.routes().opposite(self.link).peekable();
+        if outward.peek().is_none() { selects(self.link) } else { outward.any(selects) }
     }
 
     fn exported_grants(self, mirrors: &Mirrors<'_>) -> BTreeSet<Acl> {

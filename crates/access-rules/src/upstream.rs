@@ -30,6 +30,9 @@ pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
     let opposite = catalog.routes().opposite(link).filter(|_| !link.prefix().is_empty());
     let arriving = catalog.routes().upstream(link).chain(opposite);
     for upstream in arriving.filter(|other| AclSettings::of(&other.configs).is_some()) {
+        for pattern in awaiting_return(catalog, link, upstream) {
+            origin.acls.to_mut().insert(pattern);
+        }
         let topics = SourceTopics::of(catalog, link, upstream);
         if topics.copies.is_empty() {
             continue;
@@ -53,6 +56,34 @@ pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
         }
     }
     origin
+}
+
+/// Returns the write patterns that `upstream` has withdrawn at the link's source, because its clients have moved on to a third
+/// cluster. The link on which they return does not record them. A pattern that would open anybody else's topic is left out.
+fn awaiting_return(catalog: &Catalog, link: &Link, upstream: &Link) -> Vec<Acl> {
+    let routes = catalog.routes();
+    let mut patterns = record::write_patterns(catalog, &upstream.id);
+    patterns.retain(|acl, state| *state == AclState::Withheld && !host::is_range(&acl.host));
+    if patterns.is_empty() {
+        return Vec::new();
+    }
+    let brought = catalog.acls.get(&upstream.id).map(|record| &record.stopped);
+    let (mut moved_on, mut others) = (Topics::new(), Topics::new());
+    for mirror in routes.parallel(link).chain([link]).flat_map(|link| link.mirrors.values()) {
+        let topic = &mirror.source_topic;
+        let from_third = routes.previous_hop(link, topic).filter(|hop| {
+            hop.link.source_cluster_id != upstream.source_cluster_id && hop.link.homes.way_back.is_some()
+        });
+        match from_third {
+            Some(_) if brought.is_some_and(|stopped| stopped.contains_key(topic)) => {
+                drop(moved_on.insert(topic.clone()))
+            }
+            // The clients have created this topic in the third cluster.
+            Some(hop) if !routes.leads_home(hop.link, hop.mirror) => {}
+            _ => drop(others.insert(topic.clone())),
+        }
+    }
+    patterns.into_keys().filter(|acl| covers_any(acl, &moved_on) && !covers_any(acl, &others)).collect()
 }
 
 impl OriginAcls<'_> {

@@ -56,7 +56,11 @@ pub fn harmless_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
     let destination = Authorizer::new(&input.facts.destination, sync.at_destination);
     let is_needed = |part: &Acl| {
         let resource = Resource::of(part);
-        let is_local = |acl: &Acl| sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld);
+        // Another link's copy must be this link's too, or it would outlast that link.
+        let is_local = |acl: &Acl| {
+            sync.recorded.get(acl).is_none_or(|state| *state == AclState::Withheld)
+                && !sync.written_by_others.contains(acl)
+        };
         let arrives = |acl: &Acl| !grants_change(acl) && sync.is_selected(acl);
         !source.applying(&resource).any(|acl| is_part_of(part, acl) && arrives(acl))
             && !destination.applying(&resource).any(|acl| is_part_of(part, acl) && is_local(acl))

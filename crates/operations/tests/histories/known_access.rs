@@ -284,3 +284,61 @@ fn the_deny_of_a_former_host_does_not_come_home_through_a_third_cluster() {
     ];
     assert_no_fault(&pairs.map(|(from, to)| Edge(from, to, Plain)), &before, &events);
 }
+
+#[test]
+fn the_part_of_a_withheld_grant_ends_with_it_after_a_parallel_link_is_deleted() {
+    let new = Stream(East, New);
+    let events = [
+        Create(new),
+        Grant(Write(new)),
+        Migrate(OUT, Unasked),
+        Revoke(Write(new)),
+        Dismantle(OUT),
+        Dismantle(OUT),
+        Settle,
+    ];
+    assert_no_fault(&[Edge(East, West, Split)], &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn a_new_pattern_opens_no_former_source_whose_original_link_is_deleted() {
+    let events = [
+        Wave(OUT, ORDERS, Unasked),
+        Migrate(OUT, Unasked),
+        Dismantle(OUT),
+        Dismantle(OUT),
+        Grant(ReadFamily(East)),
+        Settle,
+    ];
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(Stream(East, B))], &events);
+}
+
+#[test]
+fn the_clients_of_a_deleted_mirror_keep_the_pattern_for_their_new_topic() {
+    let events = [
+        Switch(OUT, Unasked),
+        Wave(HOME, ORDERS, Unasked),
+        Migrate(OUT, Unasked),
+        Dismantle(OUT),
+        Switch(HOME, Unasked),
+        Drill(OUT, Group(East, Reader::Queue)),
+        Resume,
+        Create(Stream(East, New)),
+        Settle,
+    ];
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(Stream(East, B)), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn a_withdrawn_write_pattern_reaches_the_end_of_a_chain() {
+    let edges = [Edge(East, South, Plain), Edge(East, North, Plain), Edge(West, East, Plain)];
+    let before = [Create(Stream(East, B)), Create(Stream(West, A)), Grant(WriteFamily(West))];
+    let events = [
+        Switch(HOME, Unasked),
+        Wave(Via(East, South, 0), Stream(West, A), Unasked),
+        Create(Stream(West, New)),
+        Switch(Via(East, South, 0), Unasked),
+        Leave(Via(East, North, 0)),
+    ];
+    assert_no_fault(&edges, &before, &events);
+}

@@ -251,6 +251,12 @@ impl World {
         self.homes.retain(|_, home| home.0 != site);
         let copied = self.sites.iter().flat_map(|site| self[*site].groups.keys().cloned()).collect();
         self.judge.on_rebuild(site, &self.homes, &copied);
+        let remaining =
+            BTreeSet::from_iter(self.sites.iter().flat_map(|site| self[*site].acls.iter().cloned()));
+        self.judge.rules.retain(|rule, made| {
+            remaining.contains(&made.acl)
+                || rule.stream().is_none_or(|stream| self.homes.contains_key(&stream))
+        });
         self.seats.retain(|_, seat| seat.0 != site);
         self.judge.former_homes.retain(|place| place.0 != site);
         if let Phase::Outage(id, _) = &self.phase {
