@@ -166,16 +166,26 @@ fn new_guests(catalog: &Catalog, link: &Link, topics: &ReadTopics) -> Topics {
     }
     let mut grants = record::written(catalog, &link.id);
     if !link.guests.are_unlisted {
-        // The clients of a promoted topic stay when its mirror is deleted.
-        let stopped = catalog.acls.get(&link.id).into_iter().flat_map(|record| record.stopped.iter());
-        let promoted =
-            stopped.filter(|(topic, kind)| **kind == StopKind::Promote && !is_mirrored(catalog, link, topic));
-        let promoted = Topics::from_iter(promoted.map(|(topic, _)| topic.clone()));
-        grants.retain(|acl| covers_any(acl, &promoted));
+        let moved = topics_with_clients(catalog, link);
+        grants.retain(|acl| covers_any(acl, &moved));
     }
     // The clients' return has replaced their write patterns with literal grants.
     grants.retain(|acl| (acl.permission == Permission::Allow && is_topic_pattern(acl)) || grants_change(acl));
     grants.iter().flat_map(|grant| matching(&new, grant)).cloned().collect()
+}
+
+/// Returns the topics whose clients have moved to the destination on this link or a parallel one, also if their mirrors are
+/// deleted.
+fn topics_with_clients(catalog: &Catalog, link: &Link) -> Topics {
+    let mut topics = Topics::new();
+    for link in catalog.routes().parallel(link).chain([link]) {
+        let left = catalog.acls.get(&link.id).into_iter().flat_map(|record| record.stopped.iter());
+        topics.extend(left.filter(|(_, kind)| **kind == StopKind::Promote).map(|(topic, _)| topic.clone()));
+        let stopped = link.mirrors.values().filter(|mirror| mirror.has_taken_clients());
+        topics.extend(stopped.map(|mirror| mirror.name.clone()));
+    }
+    topics.retain(|topic| !is_mirrored(catalog, link, topic));
+    topics
 }
 
 /// Returns the changes that lead from `stored` to as much of `wanted` as a list can hold. The removals come first.

@@ -15,7 +15,7 @@ use crate::meaning::holds::overrides;
 use crate::meaning::{AccessFacts, AccessInput};
 use crate::mirrors::DestinationMirrors;
 use crate::moved_users::MovedUsers;
-use crate::other_links::{read_only_denies, written_by_others};
+use crate::other_links::{denies_of_readers, read_only_denies, written_by_others};
 use crate::own_topics::OwnTopicInput;
 use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
@@ -83,6 +83,12 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
     let source = Authorizer::new(&lists.facts.source, &*at_source);
     let (facts, listed) = (&lists.facts, &lists.destination.acls);
     let mut plan = AccessInput { sync, catalog, link, facts, source: &source, listed }.plan();
+    // A revoked DENY can equal one that keeps a reader out of a mirror. The link of that mirror deletes it in due time.
+    if plan.delete.iter().any(|acl| acl.permission == Permission::Deny) {
+        let needed = denies_of_readers(catalog, &link.destination_cluster_id);
+        plan.record.extend(plan.delete.extract_if(.., |acl| needed.contains(acl)).map(|acl| (acl, None)));
+        plan.replaced.retain(|acl, _| !needed.contains(acl));
+    }
     if facts.has_all_acls {
         plan.revoked_twins = revocations::twins(catalog, link, renamed);
     }

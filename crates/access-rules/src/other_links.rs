@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use catalog::read_only::{Denial, DenyState};
 use catalog::write_blocks::{BlockState, blocking_acl};
 use catalog::{Catalog, Link};
 use kafka::api::acls::Acl;
@@ -39,4 +40,14 @@ pub fn own_denies_of(catalog: &Catalog, cluster_id: &str, topic: &str) -> BTreeS
 /// Returns the ACLs that close the read-only mirrors of a cluster, for one topic or for all. No sync may see them.
 pub fn read_only_denies(catalog: &Catalog, cluster_id: &str, topic: Option<&str>) -> BTreeSet<Acl> {
     catalog.read_only_acls(cluster_id, topic).iter().filter_map(from_binding).collect()
+}
+
+/// Returns the DENY ACLs that keep readers out of a cluster's mirrors, also those that a sync has copied too.
+pub fn denies_of_readers(catalog: &Catalog, cluster_id: &str) -> BTreeSet<Acl> {
+    let all = catalog.read_only.get(cluster_id).into_iter().flat_map(|denies| denies.iter());
+    all.filter(|(denied, deny)| {
+        deny.state == DenyState::Placed && Denial::OF_READERS.contains(&denied.denial)
+    })
+    .filter_map(|(denied, _)| from_binding(&denied.acl()))
+    .collect()
 }

@@ -74,13 +74,11 @@ fn awaiting_return(catalog: &Catalog, link: &Link, upstream: &Link) -> Vec<Acl> 
         let from_third = routes.previous_hop(link, topic).filter(|hop| {
             hop.link.source_cluster_id != upstream.source_cluster_id && hop.link.homes.way_back.is_some()
         });
-        match from_third {
-            Some(_) if brought.is_some_and(|stopped| stopped.contains_key(topic)) => {
-                drop(moved_on.insert(topic.clone()))
-            }
-            // The clients have created this topic in the third cluster.
-            Some(hop) if !routes.leads_home(hop.link, hop.mirror) => {}
-            _ => drop(others.insert(topic.clone())),
+        // A topic that the clients have created in the third cluster belongs to neither set.
+        if from_third.is_some() && brought.is_some_and(|stopped| stopped.contains_key(topic)) {
+            moved_on.insert(topic.clone());
+        } else if from_third.is_none_or(|hop| routes.leads_home(hop.link, hop.mirror)) {
+            others.insert(topic.clone());
         }
     }
     patterns.into_keys().filter(|acl| covers_any(acl, &moved_on) && !covers_any(acl, &others)).collect()

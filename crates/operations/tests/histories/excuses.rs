@@ -123,6 +123,14 @@ impl World {
         if link.mirrors.keys().any(has_returned) {
             acls.extend([Rule::ReadFamily(to), Rule::WriteFamily(to), Rule::ReadAll(to)].map(Rule::acl));
         }
+        // A host's auditor reads the topics that have lived there, and no link owes that user their other copies.
+        let has_hosted = |site: &&Site| {
+            let mut copies = link.mirrors.keys().filter_map(|topic| self[to].topics.get(topic));
+            copies
+                .any(|log| log.stream.0 != **site && self.judge.has_lived_at.contains(&(log.stream, **site)))
+        };
+        let hosts = self.sites.iter().filter(|site| **site != source(link)).filter(has_hosted);
+        acls.extend(hosts.map(|site| Rule::ReadAll(*site).acl()));
         let left =
             self[source(link)].acls.iter().filter(|acl| self.is_kept_for_moved_clients(source(link), acl));
         acls.extend(

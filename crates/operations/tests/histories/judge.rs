@@ -335,6 +335,9 @@ impl World {
             }
             // A grant of WRITE includes DESCRIBE.
             let is_part = acl.operation == Operation::Describe;
+            if is_part && self.awaits_source(place.0, acl) {
+                continue;
+            }
             let acl =
                 &Acl { operation: if is_part { Operation::Write } else { acl.operation }, ..acl.clone() };
             let mut rules = self

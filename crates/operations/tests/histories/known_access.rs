@@ -2,6 +2,7 @@
 
 use crate::events::Event::*;
 use crate::events::Kind::*;
+use crate::events::Requests::*;
 use crate::events::Rule::*;
 use crate::events::Site::*;
 use crate::events::Topic::*;
@@ -341,4 +342,31 @@ fn a_withdrawn_write_pattern_reaches_the_end_of_a_chain() {
         Leave(Via(East, North, 0)),
     ];
     assert_no_fault(&edges, &before, &events);
+}
+
+#[test]
+fn a_pattern_that_only_a_parallel_link_has_copied_stays_for_the_new_topics_of_moved_clients() {
+    let events = [
+        Grant(ReadFamily(East)),
+        SyncAcls(Via(East, West, 1), Answered),
+        Failover(OUT),
+        Resume,
+        Create(Stream(East, New)),
+        Settle,
+    ];
+    assert_no_fault(&[Edge(East, West, Split)], &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn no_link_deletes_a_revoked_deny_that_another_needs_against_a_reader() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(South, West, Plain)];
+    let events = [
+        Wave(Via(East, South, 0), ORDERS, Unasked),
+        SyncOffsets(Via(South, West, 0), Unanswered),
+        Grant(Hide(ORDERS)),
+        Grant(ReadFamily(East)),
+        Revoke(Hide(ORDERS)),
+        Settle,
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS)], &events);
 }
