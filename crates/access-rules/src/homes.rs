@@ -80,8 +80,6 @@ impl Homes {
     fn of_records(catalog: &Catalog, link: &Link, recorded: impl Fn(&Link) -> RecordedAcls) -> Self {
         let routes = catalog.routes();
         let prefixes = ResourcePrefixes::of(&link.configs);
-        // A mirror under a new name needs its grants, wherever the topic once was.
-        let is_for_new_name = |copy: &Acl| !link.prefix().is_empty() && names_a_mirror(link, copy);
         let mut homes = Self::default();
         for arriving in routes.arriving_at(&link.source_cluster_id) {
             let acls = recorded(arriving).into_keys();
@@ -93,6 +91,9 @@ impl Homes {
                 continue;
             }
             let shortcuts = Shortcuts::of(catalog, link, arriving);
+            // A mirror under a new name needs its grants, wherever the topic once was.
+            let renames = !link.prefix().is_empty() || !arriving.prefix().is_empty();
+            let is_for_new_name = |copy: &Acl| renames && names_a_mirror(link, copy);
             for acl in acls {
                 let copy = prefixes.one_at_destination(&acl);
                 let earlier = routes.acl_route(arriving, &binding(&acl));

@@ -370,3 +370,20 @@ fn no_link_deletes_a_revoked_deny_that_another_needs_against_a_reader() {
     ];
     assert_no_fault(&edges, &[Create(ORDERS)], &events);
 }
+
+#[test]
+fn a_grant_returns_to_its_cluster_for_a_copy_that_an_upstream_link_has_renamed() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Prefixed), Edge(South, West, Plain)];
+    let new = Stream(East, New);
+    let events = [
+        Drill(OUT, Group(South, Reader::Shared)),
+        Create(new),
+        Settle,
+        Resume,
+        Failover(OUT),
+        Grant(Read(new)),
+        Resume,
+        Leave(Via(South, West, 0)),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS)], &events);
+}

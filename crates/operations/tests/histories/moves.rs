@@ -178,6 +178,13 @@ impl World {
                 .insert((to, from), living.into_iter().filter(|stream| stream.0 == to).collect());
         }
         for (stream, place) in moved {
+            // A visitor has worked beside the clients, and the link on which they move on has never seen it without them.
+            let visitor = Group(from, Reader::Visitor(stream.0));
+            if self.seats.get(&(visitor, stream)) == self.homes.get(&stream)
+                && !self.judge.arrivals.contains(&(stream, from, to))
+            {
+                self.judge.newcomers.insert(visitor);
+            }
             self.judge.arrivals.insert((stream, to, from));
             self.move_home(stream, place);
         }
