@@ -1,6 +1,8 @@
 //! Runs careless clients beside the commands of the docs. They use a topic that no command names, and whose log starts above
 //! zero.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use rdkafka::ClientConfig;
 use tests::kafka::acls;
@@ -10,6 +12,7 @@ use tests::kafka::secured::{SecuredKafka, jaas};
 use tests::load::create_topic;
 use tests::verify::compare::Side;
 use tests::verify::image::LogImage;
+use tests::wait_until;
 
 use crate::fleet::company::careless::{EarlyReader, ForgottenProducer, check_stray_write_is_refused};
 
@@ -18,6 +21,7 @@ pub const TOPIC: &str = "sensors";
 const USER: &str = "sensor";
 const RECORDS: u32 = 10;
 const LOG_START: i64 = 20_000;
+const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 const GRANTS: [&str; 2] =
     ["ALLOW User:sensor READ TOPIC LITERAL sensors *", "ALLOW User:sensor WRITE TOPIC LITERAL sensors *"];
 
@@ -61,14 +65,20 @@ pub fn start_slow_producer(source: &SecuredKafka) -> Result<ForgottenProducer> {
     ForgottenProducer::start(login(source), TOPIC, "slow".into())
 }
 
-/// Checks that the promotion has stranded none of the producer's acknowledged records.
-pub fn check_has_arrived(producer: ForgottenProducer, promoted: &SecuredKafka) -> Result<()> {
+/// Checks that none of the producer's acknowledged records is stranded. After a drill, the last one still has to be mirrored.
+pub fn check_has_arrived(producer: ForgottenProducer, destination: &SecuredKafka) -> Result<()> {
     let acknowledged = producer.finish()?;
-    let side = Side { name: "promoted", bootstrap: promoted.cluster.bootstrap(), topic: TOPIC.into() };
-    let found = &LogImage::read_all(&side)?[0].records;
-    for record in acknowledged {
-        let value = found.get(&record.offset).and_then(|found| found.value.as_deref());
-        ensure!(value == Some(record.value.as_bytes()), "{} lacks {record:?}", promoted.cluster.name());
-    }
-    Ok(())
+    let side = Side { name: "destination", bootstrap: destination.cluster.bootstrap(), topic: TOPIC.into() };
+    wait_until("the slow producer's records have arrived", ARRIVAL_LIMIT, || {
+        let found = &LogImage::read_all(&side)?[0].records;
+        for record in &acknowledged {
+            let value = found.get(&record.offset).and_then(|found| found.value.as_deref());
+            ensure!(
+                value == Some(record.value.as_bytes()),
+                "{} lacks {record:?}",
+                destination.cluster.name()
+            );
+        }
+        Ok(())
+    })
 }

@@ -50,8 +50,9 @@ const WALKTHROUGHS: [(&str, &str); 15] = [
     ("waves", "../docs/migrate.md"),
 ];
 
-/// These walkthroughs promote all of east, so [`bystanders`] join them.
+/// These walkthroughs move all of east, so [`bystanders`] join them. The others select, name or count their topics.
 const MIGRATIONS: [&str; 2] = ["migration", "waves"];
+const FAILOVERS: [&str; 2] = ["drill", "emergency"];
 /// The number of walkthroughs that the seed selects in a normal run.
 const SAMPLE_SIZE: usize = 2;
 /// The number of clusters in the environment variable `SITES`.
@@ -154,12 +155,15 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
     let (mut printed, mut messages, mut started) = (String::new(), String::new(), Vec::new());
     let steps = steps(&text)?;
     ensure!(steps.iter().any(|step| matches!(step, Step::ExpectOutput(_))), "nothing is checked");
-    let source = east.as_ref().filter(|_| MIGRATIONS.contains(&name));
+    let source = east.as_ref().filter(|_| MIGRATIONS.contains(&name) || FAILOVERS.contains(&name));
     let mut reader = source.map(|east| bystanders::start_early_reader(east, &west)).transpose()?;
-    let producer = source.map(bystanders::start_slow_producer).transpose()?;
+    // The emergency loses the producer's cluster.
+    let has_producer = MIGRATIONS.contains(&name) || name == "drill";
+    let producer = source.filter(|_| has_producer).map(bystanders::start_slow_producer).transpose()?;
     for step in steps {
-        let promotes = matches!(&step, Step::Run(lines) if lines.contains("link promote"));
-        if let Some(reader) = reader.take_if(|_| promotes) {
+        let stops = |lines: &str| lines.contains("link promote") || lines.contains("link failover");
+        let moves = step == Step::StopEast || matches!(&step, Step::Run(lines) if stops(lines));
+        if let Some(reader) = reader.take_if(|_| moves) {
             reader.check()?;
             bystanders::check_is_closed(&west)?;
         }
@@ -183,7 +187,7 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
             }
         }
     }
-    ensure!(reader.is_none(), "the migration has promoted nothing");
+    ensure!(reader.is_none(), "no mirror has stopped");
     producer.map_or(Ok(()), |producer| bystanders::check_has_arrived(producer, &west))?;
     drop(node);
     Ok(())

@@ -24,6 +24,8 @@ enum Mistake {
     Recreation,
     ShortRetention,
     Deletion,
+    /// A compacted topic gets the policy `delete`.
+    OtherPolicy,
 }
 
 #[test]
@@ -45,7 +47,7 @@ fn rescued_topics_survive_a_failover() {
 
 impl Company {
     pub fn make_and_undo_mistakes(&mut self) -> Result<()> {
-        use Mistake::{DeleteRecords, Deletion, Recreation, ShortRetention};
+        use Mistake::{DeleteRecords, Deletion, OtherPolicy, Recreation, ShortRetention};
         self.active().grant(&DESTINATION_GRANTS)?;
         self.active().grant(&[WRITE_BLOCK_GRANT])?;
         // A mirror with fillers cannot be rescued yet.
@@ -63,7 +65,9 @@ impl Company {
                 && self.ledger.topics[topic].partitions.iter().all(|log| log.kept().next().is_some())
         };
         let topics = self.ledger.topics.keys().copied().filter(is_plain);
-        let mistakes = Vec::from_iter(topics.zip([DeleteRecords, Recreation, ShortRetention, Deletion]));
+        let mut mistakes = Vec::from_iter(topics.zip([DeleteRecords, Recreation, ShortRetention, Deletion]));
+        let table = self.ledger.topics.keys().copied().find(|topic| is_compacted(topic));
+        mistakes.extend(table.map(|table| (table, OtherPolicy)));
         if mistakes.is_empty() {
             return Ok(());
         }
@@ -80,8 +84,12 @@ impl Company {
             ensure!(mistakes.iter().all(|(topic, _)| is_listed(topic)), "{listed:#}");
             Ok(())
         })?;
-        for (topic, _) in mistakes.iter().filter(|(_, mistake)| *mistake == ShortRetention) {
-            self.configure(topic, "retention.ms=-1")?;
+        for (topic, mistake) in &mistakes {
+            match mistake {
+                ShortRetention => self.configure(topic, "retention.ms=-1")?,
+                OtherPolicy => self.configure(topic, "cleanup.policy=compact")?,
+                DeleteRecords | Deletion | Recreation => {}
+            }
         }
         let names = Vec::from_iter(mistakes.iter().map(|(topic, _)| *topic)).join(",");
         self.run(&format!("{command} --topics {names} --yes --wait=false"))?;
@@ -105,6 +113,7 @@ impl Company {
             Mistake::DeleteRecords => delete_records(&site.bootstrap(), topic, &ends),
             Mistake::Deletion => site.delete_topic(topic),
             Mistake::Recreation => site.delete_topic(topic).and_then(|()| site.create_topic(topic, 1)),
+            Mistake::OtherPolicy => self.configure(topic, "cleanup.policy=delete"),
             Mistake::ShortRetention => {
                 self.configure(topic, "retention.ms=1000")?;
                 wait_until("the retention has emptied the topic", LIMIT, || {
