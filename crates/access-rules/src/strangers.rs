@@ -41,18 +41,19 @@ fn is_deny_of_former_host(catalog: &Catalog, link: &Link, acl: &Acl, hop: Hop<'_
             .all(|earlier| earlier.link.source_cluster_id != link.source_cluster_id)
 }
 
-/// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy of the same origin. The
-/// grants on that copy no longer follow the revocations which the other link follows.
+/// Returns the other link that mirrors the topic, if this link's source has only a failed-over copy of the same origin, or
+/// a mirror of one. The grants on that copy no longer follow the revocations which the other link follows.
 pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: &str) -> Option<&'a Link> {
     let routes = catalog.routes();
     let hop = routes.mirrors_at(&link.destination_cluster_id, topic).find(|hop| hop.is_copy())?;
     let original = topic.strip_prefix(link.prefix())?;
-    let mut copies = routes.mirrors_at(&link.source_cluster_id, original);
+    let mut copies =
+        routes.mirrors_at(&link.source_cluster_id, original).chain(routes.lineage(link, original).hops);
     let is_stale = copies.any(|copy| {
         copy.mirror.is_fenced()
             && !copy.mirror.is_promoted()
             && routes
-                .feeders(&link.source_cluster_id, &copy.mirror.name)
+                .feeders(&copy.link.destination_cluster_id, &copy.mirror.name)
                 .contains(&*hop.link.source_cluster_id)
     });
     // A former source keeps its grants for the clients' return, wherever they came from.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::abandoned::GroupInTopic;
 use crate::acls::{AclBinding, AclRecord, AclState};
-use crate::homes::{LinkHomes, OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, WayBack};
+use crate::homes::{LinkHomes, OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic, WayBack};
 use crate::own_readers::{OWN_READERS_MAX, OwnReader};
 use crate::positions::GROUP_ID_BYTES_MAX;
 use crate::{Catalog, CommandError, Feature, Link, LinkId, MirrorKey, Outcome, PersistentMap};
@@ -74,7 +74,7 @@ impl Catalog {
             && let Some(own) = &mut self.link_mut(&link.id)?.homes.own
         {
             let new = skipped.iter().filter(|topic| !link.mirrors.contains_key(*topic));
-            let changes = new.map(|topic| (topic.clone(), Some(crate::homes::OwnTopic::Used)));
+            let changes = new.map(|topic| (topic.clone(), Some(OwnTopic::Used)));
             change_entries(&mut own.topics, changes.collect());
         }
         Ok(())
@@ -212,6 +212,7 @@ impl Catalog {
                     Arc::make_mut(other).guests.add(moved().cloned());
                 }
             }
+            self.keep_from_ways_back(deleted, &Vec::from_iter(moved().cloned()));
         }
         let has_stopped = self.routes().has_stopped_mirror(deleted);
         let way_back = Some(WayBack::Of(deleted.id.clone()));
@@ -224,6 +225,46 @@ impl Catalog {
             if has_stopped && other.destination_cluster_id == deleted.destination_cluster_id {
                 self.change_homes(&other.id, |homes| homes.knows_all_mirrors = false);
             }
+        }
+    }
+
+    /// Lists the topics of a deleted link as the destination's own, where another cluster's clients have moved in. No reading
+    /// changes those lists meanwhile, and a way back would take the topics for new ones of its clients.
+    fn keep_from_ways_back(&mut self, deleted: &Link, topics: &[Arc<str>]) {
+        let routes = self.routes();
+        let mut changes = Vec::new();
+        for other in self.links.values().filter(|other| other.id != deleted.id) {
+            let is_way_back = matches!(other.homes.way_back, Some(WayBack::OfDeleted(_)));
+            let (host, home) = match is_way_back {
+                true => (&other.source_cluster_id, &other.destination_cluster_id),
+                false => (&other.destination_cluster_id, &other.source_cluster_id),
+            };
+            if *host != deleted.destination_cluster_id
+                || *home == deleted.source_cluster_id
+                || !(is_way_back || routes.has_moved_clients(other))
+            {
+                continue;
+            }
+            let has_carried = |topic: &Arc<str>| {
+                let mut links = routes.opposite(other).chain([&**other]);
+                links.any(|link| link.mirrors.contains_key(topic) || routes.has_left(link, topic))
+            };
+            let staying = topics.iter().filter(|topic| !has_carried(topic));
+            changes.push((
+                other.id.clone(),
+                staying.map(|topic| (topic.clone(), Some(OwnTopic::Used))).collect(),
+            ));
+        }
+        for (id, staying) in changes {
+            self.change_homes(&id, |homes| {
+                let list = match &mut homes.way_back {
+                    Some(WayBack::OfDeleted(list)) => list,
+                    _ => &mut homes.own,
+                };
+                if let Some(list) = list {
+                    change_entries(&mut list.topics, staying);
+                }
+            });
         }
     }
 

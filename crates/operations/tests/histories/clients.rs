@@ -236,6 +236,9 @@ impl World {
     pub fn grant(&mut self, rule: Rule) -> Played {
         if self.judge.revoked.contains(&rule) {
             self.settle_acls()?;
+            if self.is_denied(rule) {
+                return Ok(());
+            }
         }
         let site = rule.stream().map_or(rule.owner(), |stream| self.homes[&stream].0);
         // Neither can it see a grant on a group whose revoked copy it has kept, because the cluster does not change.

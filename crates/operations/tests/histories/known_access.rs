@@ -387,3 +387,32 @@ fn a_grant_returns_to_its_cluster_for_a_copy_that_an_upstream_link_has_renamed()
     ];
     assert_no_fault(&edges, &[Create(ORDERS)], &events);
 }
+
+#[test]
+fn the_way_back_leaves_the_topics_of_a_deleted_link_from_a_third_cluster() {
+    let (third, second) = (Via(South, West, 0), Stream(South, B));
+    let events = [
+        Migrate(third, Unasked),
+        Dismantle(third),
+        Grant(Read(second)),
+        Dismantle(third),
+        Switch(OUT, Unasked),
+        Dismantle(third),
+        Settle,
+    ];
+    let before = [Create(ORDERS), Create(Stream(South, A)), Create(second)];
+    assert_no_fault(&[Edge(East, West, Plain), Edge(South, West, Plain)], &before, &events);
+}
+
+#[test]
+fn a_grant_whose_revocation_a_drill_has_missed_does_not_travel_down_a_chain() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(South, East, Plain),
+        Edge(North, West, Prefixed),
+        Edge(North, South, Prefixed),
+    ];
+    let events =
+        [Revoke(WriteFamily(North)), Drill(Via(North, South, 0), Group(North, Reader::Shared)), Resume];
+    assert_no_fault(&edges, &[Create(Stream(North, A)), Grant(WriteFamily(North))], &events);
+}

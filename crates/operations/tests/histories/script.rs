@@ -249,7 +249,7 @@ impl World {
     }
 
     /// Returns true if the cluster already has a DENY that would leave the grant without effect.
-    fn is_denied(&self, rule: Rule) -> bool {
+    pub fn is_denied(&self, rule: Rule) -> bool {
         let Rule::Read(stream) = rule else { return false };
         let mut denies = self
             .judge
