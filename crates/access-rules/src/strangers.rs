@@ -16,8 +16,12 @@ pub fn other_route<'a>(catalog: &'a Catalog, link: &'a Link, acl: &Acl, topic: &
         return None;
     }
     let feeders = routes.feeders(&link.destination_cluster_id, &hop.mirror.name);
-    let has_same_origin = feeders.contains(&*link.source_cluster_id)
-        || routes.acl_route(link, &binding(acl)).iter().any(|cluster| feeders.contains(&**cluster));
+    // The source's ACL concerns other records if the source has had these under another name.
+    let has_fed = |cluster: &str| feeders.iter().any(|(feeder, _)| *feeder == cluster);
+    let has_same_origin = topic
+        .strip_prefix(link.prefix())
+        .is_some_and(|original| feeders.contains(&(&link.source_cluster_id, original)))
+        || routes.acl_route(link, &binding(acl)).iter().any(|cluster| has_fed(cluster));
     (!has_same_origin || is_deny_of_former_host(catalog, link, acl, hop)).then_some(hop.link)
 }
 
@@ -54,7 +58,8 @@ pub fn route_past_stopped_copy<'a>(catalog: &'a Catalog, link: &'a Link, topic: 
             && !copy.mirror.is_promoted()
             && routes
                 .feeders(&copy.link.destination_cluster_id, &copy.mirror.name)
-                .contains(&*hop.link.source_cluster_id)
+                .iter()
+                .any(|(feeder, _)| **feeder == *hop.link.source_cluster_id)
     });
     // A former source keeps its grants for the clients' return, wherever they came from.
     (is_stale && !routes.leads_home(hop.link, hop.mirror)).then_some(hop.link)

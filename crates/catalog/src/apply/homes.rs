@@ -65,19 +65,38 @@ impl Catalog {
     }
 
     /// Lists the new topics that a failback skips as the destination's own, or the way back would mirror them afterwards.
+    /// The way back may use the list of a parallel link, or its own.
     pub(super) fn keep_at_destination(
         &mut self,
         link: &Link,
         skipped: &std::collections::BTreeSet<Arc<str>>,
-    ) -> Result<(), CommandError> {
-        if self.supports(Feature::SafeDefaults)
-            && let Some(own) = &mut self.link_mut(&link.id)?.homes.own
-        {
-            let new = skipped.iter().filter(|topic| !link.mirrors.contains_key(*topic));
-            let changes = new.map(|topic| (topic.clone(), Some(OwnTopic::Used)));
-            change_entries(&mut own.topics, changes.collect());
+    ) {
+        if !self.supports(Feature::SafeDefaults) {
+            return;
         }
-        Ok(())
+        let new = Vec::from_iter(skipped.iter().filter(|topic| !link.mirrors.contains_key(*topic)).cloned());
+        let owners = self.routes().ways_back(link).map(|back| match &back.homes.way_back {
+            Some(WayBack::Of(original)) => original.clone(),
+            _ => back.id.clone(),
+        });
+        for id in Vec::from_iter(owners.chain([link.id.clone()])) {
+            let is_own_list = id == link.id;
+            self.list_as_own(&id, &new, is_own_list);
+        }
+    }
+
+    /// Adds used topics to the list that a way back has inherited, or else to the link's own.
+    fn list_as_own(&mut self, id: &LinkId, topics: &[Arc<str>], is_own_list: bool) {
+        self.change_homes(id, |homes| {
+            let list = match &mut homes.way_back {
+                Some(WayBack::OfDeleted(list)) if !is_own_list => list,
+                _ => &mut homes.own,
+            };
+            if let Some(list) = list {
+                let changes = topics.iter().map(|topic| (topic.clone(), Some(OwnTopic::Used)));
+                change_entries(&mut list.topics, changes.collect());
+            }
+        });
     }
 
     /// `None` removes an entry.
@@ -250,21 +269,10 @@ impl Catalog {
                 links.any(|link| link.mirrors.contains_key(topic) || routes.has_left(link, topic))
             };
             let staying = topics.iter().filter(|topic| !has_carried(topic));
-            changes.push((
-                other.id.clone(),
-                staying.map(|topic| (topic.clone(), Some(OwnTopic::Used))).collect(),
-            ));
+            changes.push((other.id.clone(), Vec::from_iter(staying.cloned())));
         }
         for (id, staying) in changes {
-            self.change_homes(&id, |homes| {
-                let list = match &mut homes.way_back {
-                    Some(WayBack::OfDeleted(list)) => list,
-                    _ => &mut homes.own,
-                };
-                if let Some(list) = list {
-                    change_entries(&mut list.topics, staying);
-                }
-            });
+            self.list_as_own(&id, &staying, false);
         }
     }
 

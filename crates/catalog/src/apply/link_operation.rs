@@ -85,7 +85,7 @@ impl Catalog {
                 let outcome = self.apply_request(&link.skipping(&topics)?, *request, cause)?;
                 if outcome == Outcome::Done {
                     if self.operation_mut(link)?.kind == OperationKind::Failback {
-                        self.keep_at_destination(link, &topics)?;
+                        self.keep_at_destination(link, &topics);
                     }
                     self.operation_mut(link)?.skipped = topics;
                 }

@@ -113,8 +113,9 @@ impl<'a> Routes<'a> {
         resident > guest && brought.all(|(rank, ..)| rank < resident)
     }
 
-    /// Returns the Kafka clusters from which records have reached a topic of this cluster, now or on an earlier trip.
-    pub fn feeders(self, cluster_id: &'a str, topic: &'a str) -> BTreeSet<&'a str> {
+    /// Returns the Kafka clusters and topics from which records have reached a topic of this cluster, now or on an earlier
+    /// trip.
+    pub fn feeders(self, cluster_id: &'a str, topic: &'a str) -> Vec<(&'a str, &'a str)> {
         let mut places = vec![(cluster_id, topic)];
         let mut next = 0;
         while let Some(&(cluster_id, topic)) = places.get(next) {
@@ -128,7 +129,7 @@ impl<'a> Routes<'a> {
             }
             next += 1;
         }
-        places.into_iter().skip(1).map(|(cluster_id, _)| cluster_id).collect()
+        places.split_off(1)
     }
 
     /// Returns the lists of the clusters that have or had a copy of a topic, if the topic is a mirror in its own home at

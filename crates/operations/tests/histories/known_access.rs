@@ -416,3 +416,43 @@ fn a_grant_whose_revocation_a_drill_has_missed_does_not_travel_down_a_chain() {
         [Revoke(WriteFamily(North)), Drill(Via(North, South, 0), Group(North, Reader::Shared)), Resume];
     assert_no_fault(&edges, &[Create(Stream(North, A)), Grant(WriteFamily(North))], &events);
 }
+
+#[test]
+fn a_grant_that_a_deleted_link_has_left_under_another_name_keeps_no_mirror_open() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(West, East, Plain),
+        Edge(South, East, Plain),
+        Edge(South, West, Prefixed),
+    ];
+    let (stream, opposite) = (Stream(South, B), Via(West, East, 0));
+    let events = [
+        Switch(Via(South, East, 0), Unasked),
+        Switch(Via(East, South, 0), Unasked),
+        Migrate(opposite, Unasked),
+        Dismantle(opposite),
+        Grant(Write(stream)),
+        Weeks,
+        Dismantle(opposite),
+        Revoke(Write(stream)),
+        Settle,
+    ];
+    assert_no_fault(&edges, &[Create(Stream(West, A)), Create(stream)], &events);
+}
+
+#[test]
+fn a_topic_that_the_failback_of_a_parallel_link_has_skipped_stays_behind() {
+    let home = Via(West, East, 0);
+    let events = [
+        Wave(OUT, ORDERS, Unasked),
+        Migrate(OUT, Unasked),
+        Failover(home),
+        Resume,
+        Failover(Via(East, West, 1)),
+        Create(Stream(West, New)),
+        Resume,
+        Leave(home),
+    ];
+    let before = [Create(ORDERS), Create(Stream(East, B)), Create(Stream(West, A))];
+    assert_no_fault(&[Edge(East, West, Plain)], &before, &events);
+}
