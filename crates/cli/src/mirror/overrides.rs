@@ -8,7 +8,7 @@ use super::{Client, Failure, MirrorAction, Remote, TopicSelection, output, print
 pub struct ClearOverrides {
     #[command(flatten)]
     several: TopicSelection,
-    /// Clear only the override of this key, such as retention.ms
+    /// Clear only the override of this key, such as retention.ms. With deletion.delay.ms, the delayed deletions follow now
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     /// Skip the confirmation prompt (required without a terminal)

@@ -67,7 +67,7 @@ pub const MIRROR_STATES: Family = Family {
             name: "PENDING_SYNCHRONIZE",
             meaning: "Lockstep fills the offsets before a partition's first record, or the partition leaders \
                 still hold fillers of a first copy.",
-            consequence: "A consumer that starts now can receive fillers.",
+            consequence: "ACLs hide the topic meanwhile. Where they cannot, a consumer can receive fillers.",
             fix: "Start consumers when the mirror is ACTIVE.",
         },
         Code {

@@ -78,8 +78,10 @@ fn check_mirror(fixture: &mut LinkFixture, topic: &str) -> Result<()> {
     let metric =
         fixture.node.metric_with("lockstep_mirror_keyless_records_skipped", &format!("topic=\"{topic}\""))?;
     ensure!(metric == 190.0, "the metric is {metric}");
+    let verify = ["verify", topic, "--link", LINK, "-o", "json"];
+    ensure!(fixture.node.cli(&verify).is_err(), "the copy passes for complete");
     let report: Value =
-        serde_json::from_str(&fixture.node.cli(&["verify", topic, "--link", LINK, "-o", "json"])?)?;
+        serde_json::from_str(&fixture.node.cli(&[&verify[..], &["--complete=false"]].concat())?)?;
     let partition = &report["topics"][0]["partitions"][0];
     let is_noted = partition["notes"].to_string().contains("190 records without a key");
     ensure!(
