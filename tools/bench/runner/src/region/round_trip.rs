@@ -16,6 +16,7 @@ const SMALL_LINK_DIVISOR: u32 = 9;
 const FEW_TOPICS: u32 = 10;
 /// This is the resolution of a cut-over's times, for each 1,000 topics.
 const ACL_POLL: Duration = Duration::from_millis(100);
+const DEFAULT_CUT_OVER: [&str; 3] = ["link", "promote", "east-west"];
 const CUT_OVER: [&str; 4] = ["link", "promote", "east-west", "--block-writes"];
 const RETURN: [&str; 5] = ["link", "promote", "east-west-back", "--block-writes", "--reverse"];
 const DRY_RUN_PAUSE: Duration = Duration::from_secs(5);
@@ -45,22 +46,30 @@ struct CutOverTimes {
 impl RegionBench<'_> {
     pub(super) fn cut_over(&mut self) -> Result<()> {
         let topics = self.arguments.cut_over_topics;
-        let few = self.blocked_seconds(FEW_TOPICS, 12.0)?;
-        let many = self.blocked_seconds(topics, 15.0)?;
-        self.add("Cut-over: blocked for longer than with 10 topics (s)", topics, many - few, Some(3.0));
+        let few = self.blocked_first(FEW_TOPICS, 12.0)?;
+        let many = self.blocked_first(topics, 15.0)?;
+        let growth = many.blocked - few.blocked;
+        self.add("Cut-over: blocked for longer than with 10 topics (s)", topics, growth, Some(3.0));
+        let default = self.one_cut_over(topics, &DEFAULT_CUT_OVER)?;
+        let excess = (default.checks + default.blocked) - (many.checks + many.blocked);
+        self.add("Cut-over: the default takes longer than --block-writes (s)", topics, excess, Some(2.0));
         Ok(())
     }
 
-    fn blocked_seconds(&mut self, topics: u32, goal: f64) -> Result<f64> {
-        self.on_testbed(Workload::cut_over(topics), |bench, testbed| {
+    fn blocked_first(&mut self, topics: u32, goal: f64) -> Result<CutOverTimes> {
+        let times = self.one_cut_over(topics, &CUT_OVER)?;
+        self.add("Cut-over: checks before the block (s)", topics, times.checks, None);
+        self.add("Cut-over: producers blocked (s)", topics, times.blocked, Some(goal));
+        self.add("Cut-over: from then until the command returns (s)", topics, times.rest, Some(2.0));
+        Ok(times)
+    }
+
+    fn one_cut_over(&mut self, topics: u32, arguments: &[&str]) -> Result<CutOverTimes> {
+        self.on_testbed(Workload::cut_over(topics), |_, testbed| {
             testbed.fill_source()?;
             testbed.protect(false)?;
             let is_writable = || Ok(testbed.destination.writable_topics()? == topics as usize);
-            let times = time_cut_over(testbed, &CUT_OVER, &testbed.source, &is_writable)?;
-            bench.add("Cut-over: checks before the block (s)", topics, times.checks, None);
-            bench.add("Cut-over: producers blocked (s)", topics, times.blocked, Some(goal));
-            bench.add("Cut-over: from then until the command returns (s)", topics, times.rest, Some(2.0));
-            Ok(times.blocked)
+            time_cut_over(testbed, arguments, &testbed.source, &is_writable)
         })
     }
 
