@@ -21,6 +21,9 @@ use crate::settings::{AclSettings, WriteOnMirrors};
 pub struct DestinationMirrors {
     /// The mirrors that are not STOPPED.
     pub mirrored: BTreeSet<Arc<str>>,
+    /// The kept copies that take no writes. Only their literal grants are withheld, so that a copy holds back no
+    /// pattern. DENY ACLs refuse the writers of patterns.
+    pub closed_copies: BTreeSet<Arc<str>>,
     /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards, and the other topics of the
     /// clients that have moved here. Only a stop writes ACLs for these topics.
     pub stopped: BTreeSet<Arc<str>>,
@@ -90,6 +93,10 @@ impl DestinationMirrors {
                 false => drop(all.stopped.remove(&mirror.name)),
             }
         }
+        for keeping in links() {
+            all.closed_copies
+                .extend(keeping.kept_copies.keys().filter(|name| keeping.guards_copy(name)).cloned());
+        }
         // The source is being restored from these copies, so they get no write grant.
         for rescuing in links() {
             let topics = rescuing.running_rescue().into_iter().flat_map(|rescue| rescue.running_topics());
@@ -125,9 +132,10 @@ impl DestinationMirrors {
         self.mirrored.contains(topic) || self.stopped.contains(topic)
     }
 
-    /// Returns a mirror that is not STOPPED and that the ACL allows to change.
+    /// Returns a closed copy or a mirror that is not STOPPED, and that the ACL allows to change.
     pub fn writable_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
-        grants_change(acl).then(|| first_matching(&self.mirrored, acl)).flatten()
+        let copy = || self.closed_copies.get(&acl.resource_name).filter(|copy| is_literal_for(acl, copy));
+        grants_change(acl).then(|| first_matching(&self.mirrored, acl).or_else(copy)).flatten()
     }
 
     /// Returns a fenced or stopped mirror that the ACL applies to. The sync leaves such an ACL alone, because

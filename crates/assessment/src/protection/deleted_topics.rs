@@ -20,9 +20,9 @@ pub(super) fn of_link(link: &Link) -> Vec<Finding> {
         found.push(if superseded.contains(&copy.name) {
             recreated(link, copy, superseded.len())
         } else if copy.is_routinely_deleted() {
-            notice(copy)
+            of_copy(link, copy)
         } else {
-            Finding { kind: SourceTopicMissing, ..notice(copy) }
+            Finding { kind: SourceTopicMissing, ..of_copy(link, copy) }
         });
     }
     found.into_iter().map(Finding::about_no_mirror).collect()
@@ -36,6 +36,14 @@ pub(super) fn of_result(facts: Facts<'_>, Outcome { stopped, operation }: Outcom
     let kept = facts.link.kept_copies.values().map(|copy| &**copy);
     let deleted = stopped.iter().copied().filter(|mirror| mirror.is_routinely_deleted());
     kept.chain(deleted).map(|copy| notice(copy).about_no_mirror()).collect()
+}
+
+fn of_copy(link: &Link, copy: &MirrorTopic) -> Finding {
+    let mut finding = notice(copy);
+    if link.is_rescuing(&copy.name) {
+        finding.detail.push_str("; a rescue is bringing it back, so keep the copy");
+    }
+    finding
 }
 
 fn notice(copy: &MirrorTopic) -> Finding {

@@ -170,6 +170,17 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
+    /// During a rescue, the standby's topic may be the only one that has the records.
+    pub(super) fn check_is_not_rescued(&self, key: &MirrorKey) -> Result<(), CommandError> {
+        let link = self.links.get(&key.link).filter(|link| link.is_rescuing(&key.topic));
+        match link.and_then(|link| Some((&link.name, link.mirror_or_copy(&key.topic)?))) {
+            Some((link, mirror)) => Err(mirror.illegal(&format!(
+                "is being rescued; wait for that, or run 'lockstep link rescue {link} --cancel' first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn delete_mirror(&mut self, key: &MirrorKey) -> ApplyResult {
         if self.link_mut(&key.link)?.kept_copies.remove(&key.topic).is_some() {
             self.remember_former_mirror(key);

@@ -177,7 +177,10 @@ impl Catalog {
             Action::FailMirror { mirror, failure } => self.fail_mirror(&mirror, failure, at_ms),
             Action::PauseMirror { mirror } => self.pause_mirror(&mirror, at_ms),
             Action::ResumeMirror { mirror } => self.resume_mirror(&mirror, at_ms),
-            Action::DeleteMirror { mirror } => self.delete_mirror(&mirror),
+            Action::DeleteMirror { mirror } => {
+                self.check_is_not_rescued(&mirror)?;
+                self.delete_mirror(&mirror)
+            }
             Action::AbandonMirror { mirror } => self.abandon_mirror(&mirror),
             Action::AddPartitions { mirror, partitions } => {
                 self.add_partitions(&mirror, partitions, &[].into())

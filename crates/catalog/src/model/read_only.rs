@@ -117,7 +117,18 @@ impl Link {
             self.is_read_only() || (self.homes.closed_mirrors.contains(topic) && self.withholds_writes());
         is_closed
             && (self.has_unstopped_mirror(topic)
+                || self.guards_copy(topic)
                 || (self.is_rescuing(topic) && self.kept_copies.contains_key(topic)))
+    }
+
+    /// Returns true if the topic is a kept copy that a rescue may need, so that it takes no other records. Clients
+    /// may already write to the copies of a link of 0.5.0, and nodes of that release refuse a DENY for a copy.
+    pub fn guards_copy(&self, topic: &str) -> bool {
+        let is_guarded = self.has_always_had_defaults() && !self.operations.has_ended_auto_create;
+        is_guarded
+            && self.kept_copies.get(topic).is_some_and(|copy| {
+                copy.producer.is_some() && copy.stop.is_none() && copy.reason_to_keep().is_none()
+            })
     }
 
     /// Returns true if the topic is or becomes a mirror that has not stopped. After a failed set-up, the topic belongs to
@@ -172,7 +183,8 @@ impl Link {
 
     /// Returns true if the topic may get a further DENY WRITE.
     pub fn may_close(&self, topic: &str) -> bool {
-        self.keeps_closed(topic) && self.mirrors.get(topic).is_some_and(|mirror| !mirror.is_fenced())
+        self.keeps_closed(topic)
+            && (self.guards_copy(topic) || self.mirrors.get(topic).is_some_and(|mirror| !mirror.is_fenced()))
     }
 }
 

@@ -77,10 +77,13 @@ impl Rescue {
         }
         if self.topics.is_empty() && self.groups.is_empty() {
             show(remote, &plan)?;
-            print_message(&match plan.topics.is_empty() {
-                true => "The standby has no deleted topic, and delays no deletion. To reset a group, use --groups and --at.".to_owned(),
-                false => "To bring topics back, select them with --topics.".to_owned(),
-            });
+            if !plan.topics.is_empty() {
+                print_message("To bring topics back, select them with --topics.");
+            } else if plan.warnings.is_empty() {
+                print_message(
+                    "The standby has no deleted topic, and delays no deletion. To reset a group, use --groups and --at.",
+                );
+            }
             return Ok(());
         }
         let row = match plan.state {
@@ -175,10 +178,10 @@ impl Rescue {
                     .hint("repeat the command to wait longer"))
             }
             OperationState::Refused => Err(Failure::new(format!("nothing was changed: {obstacles}"))),
-            OperationState::Failed => {
-                Err(Failure::new(format!("the rescue has not brought everything back. {obstacles}"))
-                    .hint("the standby still has its copies, so remove the cause and repeat the command"))
-            }
+            OperationState::Failed => Err(Failure::new(format!(
+                "the rescue has not brought everything back. {obstacles}"
+            ))
+            .hint("a rescue deletes nothing at the standby, so remove the cause and repeat the command")),
             _ => Ok(()),
         }
     }

@@ -70,7 +70,10 @@ pub(super) async fn skip_below(
     let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
     let source = source.map_err(|error| on_error(&error, "source"))?;
     let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
-    let blocker = skip_blocker(source_is_compacted, context.gap_fill);
+    // A rescue gives the topic the policy of the original, while its source is the standby with a delayed policy.
+    let is_rescue =
+        catalog.applied().catalog.links.get(&owned.mirror.link).is_some_and(|link| link.rescues.is_some());
+    let blocker = skip_blocker(source_is_compacted || is_rescue, context.gap_fill);
     if is_counted && blocker.is_none() {
         return Ok(known.counted_to);
     }

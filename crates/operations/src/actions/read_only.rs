@@ -46,7 +46,9 @@ pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<Strin
     let _ =
         tokio::time::timeout(REMOVAL_TIMEOUT, watch.wait_for(|applied| left(&applied.catalog).is_empty()))
             .await;
-    let topics: Topics = left(&api.catalog().catalog).into_iter().map(|writer| writer.topic).collect();
+    let catalog = &api.catalog().catalog;
+    let of_copies = placed(catalog, link, |topic| link.guards_copy(topic));
+    let topics: Topics = left(catalog).into_iter().chain(of_copies).map(|writer| writer.topic).collect();
     (!topics.is_empty()).then(|| {
         format!(
             "the DENY WRITE ACLs of read-only mirrors stay on {}; remove them with kafka-acls",

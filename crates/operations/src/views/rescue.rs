@@ -62,8 +62,10 @@ pub fn row(catalog: &Catalog, link: &Link, rescue: &Rescue, snapshot: &FleetSnap
         });
     }
     if rescue.dropped_positions > 0 {
-        row.obstacles
-            .push(format!("{} were not restored", text::counted(rescue.dropped_positions, "group position")));
+        row.obstacles.push(format!(
+            "{} could not be restored",
+            text::counted(rescue.dropped_positions, "group position")
+        ));
     }
     if rescue.ended_at_ms.is_some() {
         return row;

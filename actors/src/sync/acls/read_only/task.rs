@@ -45,7 +45,8 @@ impl LinkTask for ReadOnlyTask {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let has_work = (link.closes_mirrors() && link.mirrors.keys().any(|topic| link.may_close(topic)))
+        let mut topics = link.mirrors.keys().chain(link.kept_copies.keys());
+        let has_work = (link.closes_mirrors() && topics.any(|topic| link.may_close(topic)))
             || catalog.denied_writers(link).next().is_some();
         if !has_work || !context.manages(link) {
             self.absent_since.clear();
@@ -79,7 +80,7 @@ impl LinkTask for ReadOnlyTask {
                 format!("Lockstep cannot delete the DENY ACLs of former read-only mirrors: {failure}");
             problems.push(Problem::of_link(ProblemKind::Failed, detail));
         }
-        let topics: Topics = set_up(link).cloned().collect();
+        let topics: Topics = set_up(link).chain(link.kept_copies.keys()).cloned().collect();
         match Box::pin(close(attempt, &context.locks.authorizers.destination, topics)).await {
             Ok(plan) if !plan.warnings().is_empty() => {
                 problems.push(Problem::of_link(ProblemKind::MirrorWritable, plan.warnings().join(". ")));

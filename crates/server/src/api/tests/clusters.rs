@@ -199,6 +199,10 @@ impl TestCluster {
 
     pub fn write_value_until(&self, topic: &str, partition: i32, value: &str, end: i64) {
         let record = Record { headers: vec![("h".into(), b"x".to_vec())], ..Record::new(1, value) };
+        self.write_record_until(topic, partition, record, end);
+    }
+
+    pub fn write_record_until(&self, topic: &str, partition: i32, record: Record, end: i64) {
         let batch = batch::write(&[record], BatchIdentity::NONE);
         self.with(|state| {
             let rules = state.topic(topic).expect("a topic").configs.rules();

@@ -16,9 +16,11 @@ use catalog::command::NewLink;
 use catalog::link_operation::ReverseLink;
 use catalog::rescue::RescueRequest;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
+use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::log_offsets::OffsetKind;
 use data_path::config::link_size::LinkSize;
 use data_path::config::topic::delay::to_put_back;
+use data_path::support::concurrency::together;
 use kafka::Client;
 use offset_rules::history::Snapshot;
 use settings::filters::Filters;
@@ -125,12 +127,30 @@ pub(super) fn listing(catalog: &Catalog, link: &Link) -> RescueRow {
     }
 }
 
+/// No actor watches a kept copy, so only a read shows that another client has written to it.
+async fn obstacle(destination: &Client, mirror: &MirrorTopic) -> Option<String> {
+    let known = topics::obstacle(mirror);
+    if known.is_some() || mirror.source_deletion.is_none() {
+        return known;
+    }
+    match kept_copy::read(destination, mirror).await {
+        Ok(CopyContent::Empty | CopyContent::Mirrored) => None,
+        Ok(CopyContent::Foreign) => Some(
+            "its copy has records that did not come from the source; 'lockstep mirror export' saves all of \
+             its records"
+                .to_owned(),
+        ),
+        Err(why) => Some(format!("its copy cannot be checked, so repeat the command: {why}")),
+    }
+}
+
 struct PlannedTopic {
     plan: TopicPlan,
     partitions: Vec<DivergentPartition>,
     regained: i64,
     copied: i64,
     is_behind: bool,
+    starts_above_zero: bool,
 }
 
 /// The topics are named as at the destination.
@@ -217,8 +237,10 @@ impl Planner<'_> {
     ) -> Result<Plan, String> {
         let mut plan = Plan { positions_at_ms: history.map(|history| history.at_ms), ..Plan::default() };
         let mut mirrors = Vec::new();
-        for mirror in selected.iter().filter_map(|name| link.mirror_or_copy(name)) {
-            match topics::obstacle(mirror) {
+        let selected_mirrors = Vec::from_iter(selected.iter().filter_map(|name| link.mirror_or_copy(name)));
+        let checks = selected_mirrors.iter().map(|mirror| Box::pin(obstacle(destination, mirror)));
+        for (mirror, obstacle) in selected_mirrors.iter().copied().zip(together(checks.collect()).await) {
+            match obstacle {
                 Some(why) => drop(plan.refused.insert(mirror.name.clone(), why.into())),
                 None => mirrors.push(&**mirror),
             }
@@ -272,6 +294,7 @@ impl Planner<'_> {
                         regained: reading.regained(),
                         copied,
                         is_behind: reading.is_behind(),
+                        starts_above_zero: standby.starts.iter().any(|&start| start > 0),
                     })
                 });
             match planned {
@@ -373,6 +396,16 @@ impl Plan {
         (row.groups, row.positions_at_ms) = (self.positions.rows(), self.positions_at_ms);
         row.warnings = [&self.warnings[..], &self.positions.warnings[..]].concat();
         row.warnings.extend(self.policy_warnings(link));
+        let filled = self.topics.iter().filter(|(_, topic)| topic.starts_above_zero);
+        let filled =
+            Vec::from_iter(filled.filter_map(|(name, _)| Some(&link.mirror_or_copy(name)?.source_topic)));
+        if !filled.is_empty() {
+            row.warnings.push(format!(
+                "the log of {} starts above offset 0, so the source takes no writes for about a minute longer, until \
+                 its brokers have stored the new log start",
+                text::named("topic", filled.iter(), MESSAGE_NAMES_MAX)
+            ));
+        }
         if !other_links.is_empty() {
             let links = text::named("link", other_links.iter(), MESSAGE_NAMES_MAX);
             row.warnings.push(format!(
@@ -395,9 +428,11 @@ impl Plan {
             }
         }
         let warning = |(policy, topics): (&String, Vec<&Arc<str>>)| {
+            let keyless =
+                if policy.contains("compact") { " without the records that have no key," } else { "" };
             format!(
                 "the cleanup policy of {} has changed within the delay; a rescued topic returns with \
-                 cleanup.policy={policy}, and its mirror then has that policy too",
+                 cleanup.policy={policy},{keyless} and its mirror then has that policy too",
                 text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)
             )
         };

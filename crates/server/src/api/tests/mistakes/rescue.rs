@@ -1,5 +1,7 @@
 //! Tests what a rescue refuses, and how it treats groups.
 
+use test_client::batch::Record;
+
 use super::*;
 use crate::api::tests::refused_deletions::{OPERATION, assert_mentions, complete};
 
@@ -203,6 +205,10 @@ async fn with_limited_retention() -> Standby {
 #[tokio::test(start_paused = true)]
 async fn a_wrong_return_to_a_former_policy_is_delayed_and_can_be_rescued() {
     let standby = with_limited_retention().await;
+    for partition in 0..PARTITIONS {
+        let keyed = Record { key: Some(b"k".to_vec()), ..Record::new(1, "v") };
+        standby.east().write_record_until(TOPIC, partition, keyed, RECORDS + 1);
+    }
     for policy in ["compact", "delete", "compact"] {
         configure(standby.east(), "cleanup.policy", policy);
         sleep(NOTICED_WITHIN).await;
@@ -210,9 +216,11 @@ async fn a_wrong_return_to_a_former_policy_is_delayed_and_can_be_rescued() {
         assert_eq!(kept, ["delete", "-1"], "after {policy}");
     }
     let warnings = standby.plan(of_topic()).await["warnings"].to_string();
-    assert!(warnings.contains("returns with cleanup.policy=compact"), "{warnings}");
+    assert!(warnings.contains("cleanup.policy=compact, without the records that have no key"), "{warnings}");
     standby.rescue(of_topic()).await;
     sleep(NOTICED_WITHIN * 2).await;
+    standby.protected().await;
+    assert_eq!(records(standby.east()).len(), PARTITIONS as usize, "the records with a key have returned");
     assert_eq!([standby.east(), standby.west()].map(|site| config(site, "cleanup.policy")), ["compact"; 2]);
     assert_eq!(standby.plan(json!({})).await["topics"], json!([]));
 }
@@ -285,4 +293,64 @@ async fn no_event_advises_to_undo_a_rescue() {
     sleep(NOTICED_WITHIN * 2).await;
     let events = standby.events("GROUP_JUMPED").await;
     assert!(!events.iter().any(|event| event.contains("moved back") && event.contains("undo")), "{events:?}");
+}
+
+fn grants_to_shop(cluster: &TestCluster) -> usize {
+    let denied = denies(cluster);
+    let is_grant = |acl: &&Acl| acl.principal == "User:shop" && !denied.contains(acl);
+    cluster.with(|state| state.acls.clone()).iter().flatten().filter(is_grant).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_of_a_deleted_topic_stays_closed_until_it_is_stopped() {
+    let standby = Standby::start(true).await;
+    let closed = (denies(standby.west()), grants_to_shop(standby.west()));
+    assert_eq!(closed.0.len(), 1);
+    standby.make(Mistake::Deletion).await;
+    sleep(NOTICED_WITHIN * 8).await;
+    assert_eq!((denies(standby.west()), grants_to_shop(standby.west())), closed);
+
+    let late =
+        Acl { resource_name: TOPIC.into(), operation: Operation::Write.code(), ..read_grant("User:late") };
+    standby.west().with(|state| state.acls.as_mut().expect("an authorizer").extend([late]));
+    sleep(NOTICED_WITHIN * 8).await;
+    assert_eq!(denies(standby.west()).len(), 2, "a later writer is denied too");
+
+    let reply = standby.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": [TOPIC]})).await;
+    assert_eq!(reply.status, 200, "{reply:?}");
+    sleep(NOTICED_WITHIN * 8).await;
+    assert_eq!(denies(standby.west()), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_with_a_stray_record_is_not_rescued() {
+    let standby = Standby::start(false).await;
+    for _ in 0..2 {
+        standby.make(Mistake::Deletion).await;
+        sleep(NOTICED_WITHIN).await;
+        standby.rescue(of_topic()).await;
+        standby.protected().await;
+    }
+    standby.make(Mistake::Deletion).await;
+    sleep(NOTICED_WITHIN).await;
+    standby.west().write_value_until(TOPIC, 1, "stray", RECORDS + 1);
+    let refused = standby.post(RESCUE, of_topic()).await.body;
+    assert_eq!(refused["state"], "REFUSED", "{refused:#}");
+    assert_mentions(&refused["obstacles"][0], "did not come from the source");
+    assert_eq!(standby.east().topic_id(TOPIC), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_is_being_rescued_cannot_be_deleted_at_the_standby() {
+    for mistake in [Mistake::Deletion, Mistake::DeleteRecords] {
+        let standby = Standby::start(true).await;
+        let before = records(standby.west());
+        standby.make(mistake).await;
+        sleep(NOTICED_WITHIN).await;
+        standby.begin(of_topic()).await;
+        let refused = standby.delete(&format!("{MIRRORS}/{TOPIC}?delete_topic=true")).await;
+        assert_mentions(&refused.body["message"], "is being rescued");
+        assert_eq!(standby.ended().await["state"], "DONE");
+        assert_eq!(records(standby.east()), before);
+    }
 }
