@@ -64,10 +64,13 @@ pub struct Mirror {
     must_be_closed: bool,
     /// True if the clients of the source topic move to the destination's own topic of that name in an outage.
     has_namesake: bool,
+    /// True if the topic has also left the source on a link that is no way back. The source may then be its home, so the
+    /// users whom a way back leaves there may be the topic's own.
+    may_leave_home: bool,
 }
 
 impl Mirror {
-    fn of(mirror: &MirrorTopic, has_namesake: bool) -> Self {
+    fn of(mirror: &MirrorTopic, has_namesake: bool, may_leave_home: bool) -> Self {
         Self {
             name: mirror.name.clone(),
             source_topic: mirror.source_topic.clone(),
@@ -76,6 +79,7 @@ impl Mirror {
                 || mirror.is_unverified_adoption()),
             must_be_closed: mirror.producer.is_some() && mirror.former_source.is_none(),
             has_namesake,
+            may_leave_home,
         }
     }
 }
@@ -160,7 +164,11 @@ impl Comparison {
         });
         let is_active_active = catalog.routes().is_active_active(link);
         let compared = |mirror: &MirrorTopic| {
-            Mirror::of(mirror, is_active_active && catalog.routes().has_namesake(link, mirror))
+            let routes = catalog.routes();
+            let ways_out = routes.parallel(link).filter(|other| other.homes.way_back.is_none());
+            let mut records = ways_out.filter_map(|other| catalog.acls.get(&other.id));
+            let may_leave_home = records.any(|record| record.stopped.contains_key(&mirror.name));
+            Mirror::of(mirror, is_active_active && routes.has_namesake(link, mirror), may_leave_home)
         };
         let inputs = Inputs {
             source,

@@ -124,7 +124,8 @@ impl Comparison {
             self.add_users(&mut users, &before, mirror);
             for user in before.possible_losers(&after) {
                 if !refused.is_full(user.principal)
-                    && let Some(reason) = self.refusal((&before, &after), user, &ON_TOPIC, false)
+                    && let Some(reason) =
+                        self.refusal((&before, &after), user, &ON_TOPIC, mirror.may_leave_home)
                 {
                     refused.of(user.principal).add(reason, [&mirror.name]);
                 }

@@ -85,7 +85,7 @@ impl World {
 
     /// Returns each shared group that has moved and was rewound, while the link still carries its commits for a later wave. The
     /// clusters then look exactly as if it had stayed, and read on.
-    fn moved_before_last_wave(&self, link: &Link) -> impl Iterator<Item = Group> {
+    pub fn moved_before_last_wave(&self, link: &Link) -> impl Iterator<Item = Group> {
         let settings = OffsetSettings::of(&link.configs);
         let rewound = self.judge.rewound.difference(&self.judge.carried).copied();
         rewound.filter(move |group| {
@@ -136,8 +136,25 @@ impl World {
         acls.extend(
             left.cloned().chain(self.groups_of_emigrants(link)).chain(self.acls_of_one_namesake(link)),
         );
-        acls.extend(self.withdrawn_write_patterns(link));
+        acls.extend(self.withdrawn_write_patterns(link).chain(self.left_in_possible_home(link)));
         acls.into_iter().map(|acl| acl.principal).collect()
+    }
+
+    /// Returns the ACLs that a way back leaves at its source, as its plan has said, if operators' links have moved one of its
+    /// topics in both directions. No link then knows whether the source is that topic's host or its home.
+    fn left_in_possible_home(&self, link: &Link) -> impl Iterator<Item = Acl> {
+        let catalog = &self.fleet.catalog;
+        let ways_out = catalog.routes().parallel(link).filter(|other| other.homes.way_back.is_none());
+        let mut records = ways_out.filter_map(|other| catalog.acls.get(&other.id));
+        let has_left =
+            records.any(|record| link.mirrors.keys().any(|topic| record.stopped.contains_key(topic)));
+        let is_named = move |acl: &&Acl| {
+            let mut warnings = self.judge.warnings.iter().map(|(_, text)| text);
+            has_left
+                && warnings
+                    .any(|text| text.starts_with("these ACLs stay on") && text.contains(&acl.to_string()))
+        };
+        self[source(link)].acls.iter().filter(is_named).cloned()
     }
 
     /// Returns the write patterns that a third cluster's link has withdrawn at the destination, if a topic was born after that.

@@ -364,3 +364,33 @@ fn commits_go_back_to_a_source_that_a_migration_has_promoted() {
     ];
     assert_no_fault(&edges, &[Create(ORDERS)], &events);
 }
+
+#[test]
+fn a_way_back_reports_the_users_that_it_leaves_in_a_topics_possible_home() {
+    let (opposite, guest) = (Via(West, East, 0), Stream(West, A));
+    let events = [
+        Failover(OUT),
+        Resume,
+        Wave(opposite, guest, Blocked),
+        Migrate(OUT, Trusted),
+        Grant(ReadAll(East)),
+        Failover(opposite),
+        Resume,
+        Settle,
+    ];
+    assert_no_fault(
+        &[Edge(East, West, Plain), Edge(West, East, Plain)],
+        &[Create(ORDERS), Create(guest)],
+        &events,
+    );
+}
+
+#[test]
+fn a_link_names_a_rewound_group_that_has_moved_before_the_last_wave() {
+    let (out, shared) = (Via(West, South, 0), Group(West, Shared));
+    let (first, second) = (Stream(West, A), Stream(West, B));
+    let before = [Create(ORDERS), Create(first), Create(second), Consume(shared)];
+    let events =
+        [Wave(out, second, Unasked), Wave(out, first, Unasked), Reset(shared), Leave(Via(South, West, 0))];
+    assert_no_fault(CHAIN, &before, &events);
+}
