@@ -2,7 +2,7 @@
 
 use super::{Code, Family, NO_ACTION};
 
-const RECREATED_SOURCE: &str = "If that was a mistake, run 'lockstep link rescue LINK --topics TOPIC'. To keep the \
+const RECREATED_SOURCE: &str = "If that was a mistake, run 'lockstep link rescue LINK'. To keep the \
     mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. If no other link mirrors \
     the topic, you can delete them and copy the source again with 'lockstep mirror delete TOPIC --link LINK \
     --delete-topic' and then 'lockstep mirror create TOPIC --link LINK'.";
@@ -27,8 +27,9 @@ pub const MIRROR_ERRORS: Family = Family {
                 brokers confirm the deletion, or after cluster.link.retry.timeout.ms.",
             consequence: "The mirror keeps its records and gets no more. On a link that orders its offsets, it \
                 holds back the synced offsets of all groups until it fails.",
-            fix: "If the topic was deleted by mistake, run 'lockstep link rescue LINK --topics TOPIC'. \
-                Otherwise run 'lockstep mirror delete TOPIC --link LINK', which keeps the copy. If the same topic returns, run 'lockstep mirror resume TOPIC --link LINK'.",
+            fix: "If the topic was deleted by mistake, run 'lockstep link rescue LINK'. \
+                Otherwise run 'lockstep mirror delete TOPIC --link LINK', which keeps the copy. If the same \
+                topic returns, run 'lockstep mirror resume TOPIC --link LINK'.",
         },
         Code {
             name: "SOURCE_TOPIC_ID_CHANGED",
