@@ -180,8 +180,9 @@ impl<'a> ReaderInput<'a> {
                 _ if denied.contains(principal) || denied.contains(EVERY_PRINCIPAL) => [principal].into(),
                 _ => BTreeSet::new(),
             };
-            // The sync deletes its own copy of a revoked grant.
-            suspects.extend((!is_granted && !self.follows_source(grant)).then_some(principal));
+            // The sync deletes its own copy of a revoked grant, but it may keep one whose creation was never confirmed.
+            let is_deleted = || self.follows_source(grant) && !self.is_unconfirmed(grant);
+            suspects.extend((!is_granted && !is_deleted()).then_some(principal));
             // The sync brings a new DENY home, and one that the source had before must not refuse anybody here.
             let stays_at_home =
                 || self.is_home_of(mirror) && self.is_local(grant) && (is_granted || !self.travels(grant));
@@ -329,6 +330,11 @@ impl<'a> ReaderInput<'a> {
     /// Returns true if the destination has the ACL, and no link has put it there.
     fn is_local(self, acl: &Acl) -> bool {
         self.listed.contains(acl) && self.writers_of(acl).next().is_none()
+    }
+
+    fn is_unconfirmed(self, acl: &Acl) -> bool {
+        self.listed.contains(acl)
+            && record::state(self.catalog, &self.link.id, &binding(acl)) == Some(AclState::Intended)
     }
 
     fn follows_source(self, acl: &Acl) -> bool {

@@ -456,3 +456,17 @@ fn a_topic_that_the_failback_of_a_parallel_link_has_skipped_stays_behind() {
     let before = [Create(ORDERS), Create(Stream(East, B)), Create(Stream(West, A))];
     assert_no_fault(&[Edge(East, West, Plain)], &before, &events);
 }
+
+#[test]
+fn a_pattern_whose_creation_got_no_response_follows_its_revocation_after_a_round_trip() {
+    let events = [
+        Grant(ReadFamily(East)),
+        SyncAcls(OUT, crate::events::Requests::Unanswered),
+        Failover(OUT),
+        Resume,
+        Switch(Via(West, East, 0), Unasked),
+        Revoke(ReadFamily(East)),
+        Failover(OUT),
+    ];
+    assert_no_fault(&[Edge(East, West, Plain)], &[SkipHistory, Create(ORDERS)], &events);
+}
