@@ -26,7 +26,10 @@ fn only_lockstep_writes_to_a_read_only_mirror() {
             acls::create(&kafka.cluster.bootstrap(), &[&write_access(ORDERS)])?;
             fixture.register_with_login(kafka)?;
         }
-        acls::create(&west.cluster.bootstrap(), &["ALLOW User:* WRITE TOPIC LITERAL guestbook *"])?;
+        let for_everybody = "ALLOW User:* WRITE TOPIC LITERAL guestbook *";
+        acls::create(&west.cluster.bootstrap(), &[for_everybody])?;
+        // A broker applies an ACL only after the controller has acknowledged it.
+        wait_acls(west, OPEN, &Acls::from([for_everybody.to_owned()]))?;
         for topic in [ORDERS, OPEN] {
             create_topic(&east.cluster.bootstrap(), topic, PARTITIONS, &[])?;
         }
