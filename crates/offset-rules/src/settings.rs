@@ -2,6 +2,7 @@
 //! mirror.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic};
@@ -16,6 +17,11 @@ pub const KEEP_DESTINATION: &str = "keep-destination";
 /// Returns true if a failover has stopped the mirror, and its clients have stayed at the source.
 pub(crate) fn is_drilled(mirror: &MirrorTopic) -> bool {
     mirror.may_have_taken_clients() && !mirror.has_taken_clients() && !mirror.is_promoted()
+}
+
+/// A drill is no wave, so the topic's groups go on working at the source.
+fn awaits_move(mirror: &Arc<MirrorTopic>) -> bool {
+    !mirror.is_fenced() || is_drilled(mirror)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,17 +59,21 @@ impl OffsetSettings {
         })
     }
 
-    /// Returns true if reversed waves have left groups on the link's mirrors, and other topics have yet to follow.
     pub fn carries_groups(&self, catalog: &Catalog, link: &Link) -> bool {
-        // A drill is no wave, so the groups go on working at home.
-        let mut remaining = catalog.routes().opposite(link).flat_map(|other| other.mirrors.values());
-        self.may_carry
-            && !link.carried_groups.is_empty()
-            && remaining.any(|mirror| !mirror.is_fenced() || is_drilled(mirror))
+        // The first condition spares a finished migration the search for each group.
+        catalog.routes().opposite(link).flat_map(|other| other.mirrors.values()).any(awaits_move)
+            && link.carried_groups.iter().any(|group| self.awaits_wave(catalog, link, group))
     }
 
+    /// Returns true if a reversed wave has left the group on the link's mirrors, and other topics of it have yet to follow.
     pub fn awaits_wave(&self, catalog: &Catalog, link: &Link, group: &str) -> bool {
-        link.carried_groups.contains(group) && self.carries_groups(catalog, link)
+        let has_awaited = |other: &Link| match link.awaited_topics.get(group) {
+            Some(topics) => topics.iter().filter_map(|topic| other.mirrors.get(topic)).any(awaits_move),
+            None => other.mirrors.values().any(awaits_move),
+        };
+        self.may_carry
+            && link.carried_groups.contains(group)
+            && catalog.routes().opposite(link).any(has_awaited)
     }
 
     /// Returns true once all topics of such a group have moved. Its carried offsets then follow the source, also backwards.

@@ -42,6 +42,7 @@ const AWS_IAM_VERSION: &str = "2.4.0";
 const TOKEN_SERVER: [&str; 1] = ["no.nav.security:mock-oauth2-server"];
 const TOKEN_SERVER_VERSION: &str = "6.0.2";
 const APICURIO_VERSION: &str = "2.3.1.Final";
+const DEBEZIUM_VERSION: &str = "3.8.0.Final";
 const KEYCLOAK_VERSION: &str = "26.7.3";
 /// Kafka depends only on slf4j-api. A broker needs a binding of the matching version to write logs.
 const SLF4J_BINDING: &str = "1.7.36";
@@ -122,6 +123,12 @@ pub fn apicurio_jar() -> Result<PathBuf> {
     let artifact = format!("io.apicurio:apicurio-registry-app:{APICURIO_VERSION}:tar.gz:all");
     let contents = unpack_once("apicurio", APICURIO_VERSION, &artifact)?;
     Ok(contents.join(format!("apicurio-registry-app-{APICURIO_VERSION}-runner.jar")))
+}
+
+/// Returns a `plugin.path` with Debezium's connector for PostgreSQL, downloading it when it is not there.
+pub fn debezium_plugin_path() -> Result<PathBuf> {
+    let artifact = format!("io.debezium:debezium-connector-postgres:{DEBEZIUM_VERSION}:tar.gz:plugin");
+    unpack_once("debezium", DEBEZIUM_VERSION, &artifact)
 }
 
 /// Returns the folder of Keycloak's distribution, downloading it when it is not there.

@@ -11,6 +11,8 @@ pub mod artifacts;
 #[cfg(feature = "witness")]
 pub mod client;
 pub mod cluster;
+#[cfg(feature = "witness")]
+pub mod connect;
 pub mod flink;
 #[cfg(feature = "witness")]
 pub mod groups;

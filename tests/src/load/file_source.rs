@@ -3,41 +3,37 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
+use super::create_topic;
 use super::ledger::{BookingErrors, FIRST_CLOSING_TRANSFER, LedgerAudit, TransferLoad, read_numbers};
-use super::{create_topic, create_topics};
-use crate::kafka::artifacts::Artifacts;
-use crate::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster};
-use crate::support::ports::PortLease;
+use crate::kafka::cluster::KafkaCluster;
+use crate::kafka::connect::Connect;
 use crate::support::process::Process;
 use crate::verify::compare::Side;
 use crate::wait_until;
 
 const CONVERTER: &str = "org.apache.kafka.connect.storage.StringConverter";
-const STORES: [&str; 3] = ["config", "offset", "status"];
 
 /// A Connect cluster with one connector, which reads a file of numbers. The id is the prefix of its topics.
 #[derive(Debug)]
 pub struct FileSource {
     id: String,
     directory: PathBuf,
-    port: PortLease,
+    connect: Connect,
 }
 
 impl FileSource {
     /// Creates the topics and the empty file.
     pub fn create(id: &str, bootstrap: &str, parent: &Path) -> Result<Self> {
-        let source = Self { id: id.to_owned(), directory: parent.join(id), port: PortLease::take()? };
-        fs::create_dir(&source.directory).context("make a directory for Kafka Connect")?;
+        let directory = parent.join(id);
+        let connect = Connect::create(id, bootstrap, &directory)?;
+        let source = Self { id: id.to_owned(), directory, connect };
         File::create(source.file()).context("create the connector's file")?;
-        let [output, stores @ ..] = source.topics();
-        create_topics(bootstrap, &stores, 1, &[("cleanup.policy", "compact")])?;
-        create_topic(bootstrap, &output, 1, &[])?;
+        create_topic(bootstrap, &source.output(), 1, &[])?;
         Ok(source)
     }
 
@@ -46,41 +42,19 @@ impl FileSource {
     }
 
     pub fn offsets(&self) -> String {
-        format!("{}-offset", self.id)
+        self.connect.offsets()
     }
 
     pub fn topics(&self) -> [String; 4] {
-        let [config, offset, status] = STORES.map(|store| format!("{}-{store}", self.id));
-        [self.output(), config, offset, status]
+        let [configs, offsets, status] = self.connect.topics();
+        [self.output(), configs, offsets, status]
     }
 
     /// Starts the only worker. It runs the connector if the cluster's config topic has it.
     pub fn spawn(&self, cluster: &KafkaCluster) -> Result<Process> {
-        let mut properties = vec![
-            format!("bootstrap.servers={}", cluster.bootstrap()),
-            format!("group.id={}", self.id),
-            format!("listeners=http://{}", self.port.address()),
-            "exactly.once.source.support=enabled".to_owned(),
-            "plugin.discovery=service_load".to_owned(),
-            // The worker must keep its task while a broker is replaced on a busy machine.
-            "session.timeout.ms=60000".to_owned(),
-            "request.timeout.ms=90000".to_owned(),
-            "scheduled.rebalance.max.delay.ms=0".to_owned(),
-        ];
-        properties.extend(["key", "value"].map(|part| format!("{part}.converter={CONVERTER}")));
-        for store in STORES {
-            properties.push(format!("{store}.storage.topic={}-{store}", self.id));
-            properties.push(format!("{store}.storage.replication.factor=-1"));
-        }
-        let file = self.directory.join(format!("{}.properties", cluster.name()));
-        fs::write(&file, properties.join("\n")).context("write the worker's properties")?;
-        let mut command = Command::new("java");
-        command
-            .args(JVM_LOW_OVERHEAD)
-            .args(["-Xmx256m", "-cp", &Artifacts::ensure_connect()?.class_path()])
-            .arg("org.apache.kafka.connect.cli.ConnectDistributed")
-            .arg(&file);
-        Process::spawn("Kafka Connect", command, &file.with_extension("log"))
+        let settings =
+            format!("exactly.once.source.support=enabled\nkey.converter={CONVERTER}\nvalue.converter={CONVERTER}");
+        self.connect.spawn(cluster, &settings, &[])
     }
 
     pub fn create_connector(&self, limit: Duration) -> Result<()> {
@@ -92,11 +66,7 @@ impl FileSource {
             "file": self.file(),
             "topic": self.output(),
         });
-        let url = format!("http://{}/connectors/lines/config", self.port.address());
-        wait_until("the worker accepts the connector", limit, || {
-            ureq::put(&url).config().timeout_global(Some(limit)).build().send_json(&config)?;
-            Ok(())
-        })
+        self.connect.create_connector("lines", &config, limit)
     }
 
     /// Appends lines at a steady rate.

@@ -11,6 +11,7 @@ pub mod masking_proxy;
 pub mod namespace;
 pub mod places;
 pub mod ports;
+pub mod postgres;
 pub mod process;
 #[cfg(feature = "witness")]
 pub mod prometheus;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use harness::kafka::archive::archive_classes;
 use harness::kafka::artifacts::{Artifacts, KAFKA_VERSIONS, kafka_home};
 use harness::kafka::kfake;
+use harness::support::postgres;
 
 use crate::deploy::tools::on_path;
 use crate::exec;
@@ -51,6 +52,8 @@ const KUBERNETES: [(&str, &str); 6] = [
 ];
 /// The proxy of the test of single sign-on.
 const SIGN_ON_PROXY: &str = "oauth2-proxy=7.15.1";
+/// The database of the test of change data capture. Debian's package would start a service.
+const POSTGRESQL: &str = "postgresql=18.6";
 /// The Java that runs the brokers and compiles the clients of the tests.
 const JAVA_VERSION_MIN: u32 = 25;
 /// The version that `tests/clients/kfake/go.mod` requires.
@@ -88,6 +91,7 @@ pub fn install(tier: Tier) -> Result<()> {
         .flat_map(|names| names.split(' '))
         .chain(BUILD_PACKAGES)
         .chain(KERBEROS_PACKAGES)
+        .chain((tier >= Tier::Full).then_some("kcat"))
         .collect();
     match missing(&packages)? {
         Some(missing) => install_from_debian(&missing)?,
@@ -99,6 +103,9 @@ pub fn install(tier: Tier) -> Result<()> {
     }
     if tier >= Tier::Full && !has_sign_on_proxy() {
         install_from_conda(kafka_home().join("oauth2-proxy"), &[SIGN_ON_PROXY])?;
+    }
+    if tier >= Tier::Full && !has_postgres() {
+        install_from_conda(postgres::home(), &[POSTGRESQL])?;
     }
     if !has_go() {
         install_from_conda(kfake::go_home(), &[&format!("go-nocgo>={GO_VERSION_MIN}")])?;
@@ -129,6 +136,10 @@ pub fn require(tier: Tier) -> Result<()> {
     ensure!(
         tier < Tier::Full || has_sign_on_proxy(),
         "oauth2-proxy is missing. Run `cargo xtask setup --full`"
+    );
+    ensure!(
+        tier < Tier::Full || (has_postgres() && on_path("kcat").is_ok()),
+        "PostgreSQL or kcat is missing. Run `cargo xtask setup --full`"
     );
     ensure!(has_go(), "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`");
     ensure!(tier < Tier::Full || has_kubernetes(), "Kubernetes is missing. Run `cargo xtask setup --full`");
@@ -175,6 +186,10 @@ fn java_major(text: &str) -> Option<u32> {
 
 fn has_sign_on_proxy() -> bool {
     kafka_home().join("oauth2-proxy/bin/oauth2-proxy").is_file() || on_path("oauth2-proxy").is_ok()
+}
+
+fn has_postgres() -> bool {
+    postgres::home().join("bin/postgres").is_file() || on_path("postgres").is_ok()
 }
 
 fn has_go() -> bool {

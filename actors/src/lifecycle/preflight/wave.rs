@@ -7,6 +7,7 @@ use std::time::Duration;
 use access_rules::grants::matching;
 use access_rules::settings::AclSettings;
 use api_model::SharedWithWave;
+use catalog::link_operation::{AWAITED_TOPICS_MAX, AwaitedTopics};
 use catalog::{Catalog, Link};
 use futures_util::future::BoxFuture;
 use kafka::Client;
@@ -24,6 +25,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 type Topics = BTreeSet<Arc<str>>;
 type TopicsByGroup = BTreeMap<String, Topics>;
 
+#[derive(Default)]
+pub struct Shared {
+    pub listed: SharedWithWave,
+    /// The mirrors that each listed group waits for. These are the wave's own, if no other topic of the group stays.
+    pub awaited: AwaitedTopics,
+}
+
 /// The source topics of a link, divided by a wave.
 #[derive(Default)]
 struct Split {
@@ -39,7 +47,7 @@ pub fn shared<'a>(
     catalog: &'a Catalog,
     link: &'a Link,
     wave: &'a Topics,
-) -> BoxFuture<'a, SharedWithWave> {
+) -> BoxFuture<'a, Shared> {
     Box::pin(async move {
         let split = Split::of(catalog, link, wave);
         let mut groups = TopicsByGroup::new();
@@ -57,18 +65,15 @@ pub fn shared<'a>(
                 found.not_checked.push(format!("more {subject} may span the wave and other topics: {why}"));
             }
         }
-        split.add_groups(groups, &mut found);
         share_groups.retain(|_, topics| split.is_spanned_by(topics));
         found.share_groups = share_groups.into_keys().collect();
-        found
+        split.with_groups(link, groups, found)
     })
 }
 
 /// Works like [`shared`] for the groups alone, from the source topics that each of them uses.
-pub fn shared_groups(catalog: &Catalog, link: &Link, wave: &Topics, groups: TopicsByGroup) -> SharedWithWave {
-    let mut found = SharedWithWave::default();
-    Split::of(catalog, link, wave).add_groups(groups, &mut found);
-    found
+pub fn shared_groups(catalog: &Catalog, link: &Link, wave: &Topics, groups: TopicsByGroup) -> Shared {
+    Split::of(catalog, link, wave).with_groups(link, groups, SharedWithWave::default())
 }
 
 /// Adds the topics in which each group has offsets or members. An error leaves the groups that were read.
@@ -137,7 +142,7 @@ impl Split {
         uses(&self.wave) && (uses(&self.staying) || uses(&self.moved))
     }
 
-    fn add_groups(&self, mut groups: TopicsByGroup, found: &mut SharedWithWave) {
+    fn with_groups(&self, link: &Link, mut groups: TopicsByGroup, mut listed: SharedWithWave) -> Shared {
         // An application commits no offsets in its changelogs.
         let mut applications = BTreeSet::new();
         for topic in self.wave.iter().chain(&self.staying).chain(&self.moved) {
@@ -146,16 +151,19 @@ impl Split {
                 groups.entry(id.to_owned()).or_default().insert(topic.clone());
             }
         }
-        for (group, topics) in groups {
-            if self.is_spanned_by(&topics) {
-                let list = if applications.contains(group.as_str()) {
-                    &mut found.applications
-                } else {
-                    &mut found.groups
-                };
-                list.push(group);
+        let mut awaited = AwaitedTopics::default();
+        for (group, topics) in groups.into_iter().filter(|(_, topics)| self.is_spanned_by(topics)) {
+            if applications.contains(group.as_str()) {
+                listed.applications.push(group);
+                continue;
             }
+            let last = if topics.is_disjoint(&self.staying) { &self.wave } else { &self.staying };
+            let mirrors = topics.intersection(last).filter_map(|topic| link.copy_of(topic));
+            let names = mirrors.map(|mirror| mirror.name.clone()).take(AWAITED_TOPICS_MAX);
+            awaited.insert(group.as_str().into(), names.collect());
+            listed.groups.push(group);
         }
+        Shared { listed, awaited }
     }
 }
 
@@ -182,8 +190,7 @@ mod tests {
         groups.insert("audit".into(), topics(&["orders", "mail"]));
         groups.insert("early".into(), topics(&["orders", "stock"]));
         groups.insert("outside".into(), topics(&["mail", "stock"]));
-        let mut found = SharedWithWave::default();
-        split.add_groups(groups, &mut found);
+        let found = split.with_groups(&Link::default(), groups, SharedWithWave::default()).listed;
         assert_eq!(found.applications, ["shop-eu"]);
         assert_eq!(found.groups, ["audit", "early"]);
     }

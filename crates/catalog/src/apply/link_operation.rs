@@ -81,6 +81,9 @@ impl Catalog {
             OperationRequest::Carrying { groups, request } => {
                 self.carry_groups(link, groups, *request, cause)
             }
+            OperationRequest::Awaiting { topics, request } => {
+                self.await_topics(link, &topics, *request, cause)
+            }
             OperationRequest::Skipping { topics, request } => {
                 let outcome = self.apply_request(&link.skipping(&topics)?, *request, cause)?;
                 if outcome == Outcome::Done {
@@ -378,7 +381,8 @@ impl Catalog {
         self.mark_way_back(&link.id, &id);
         // The groups of an earlier migration have long moved.
         if back.mirrors.is_empty() {
-            self.link_mut(&id)?.carried_groups = Default::default();
+            let back = self.link_mut(&id)?;
+            (back.carried_groups, back.awaited_topics) = Default::default();
         }
         Ok(id)
     }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use super::ApplyResult;
 use super::events::Cause;
 use crate::command::{CommandError, Outcome};
-use crate::link_operation::{CARRIED_GROUPS_MAX, OperationKind, OperationRequest};
+use crate::link_operation::{
+    AWAITED_TOPICS_MAX, AwaitedTopics, CARRIED_GROUPS_MAX, OperationKind, OperationRequest,
+};
 use crate::model::{Catalog, Link};
 
 impl Catalog {
@@ -65,14 +67,41 @@ impl Catalog {
         if outcome == Outcome::Done
             && let Some(back) = self.operation_mut(link)?.back.clone()
         {
-            let carried = &mut self.link_mut(&back)?.carried_groups;
+            let back = self.link_mut(&back)?;
             for group in groups {
-                carried.insert(group);
+                back.awaited_topics.remove(&group);
+                back.carried_groups.insert(group);
             }
-            if carried.len() > CARRIED_GROUPS_MAX {
+            if back.carried_groups.len() > CARRIED_GROUPS_MAX {
                 return Err(CommandError::Illegal(format!(
                     "a reverse link carries the offsets of at most {CARRIED_GROUPS_MAX} shared groups"
                 )));
+            }
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn await_topics(
+        &mut self,
+        link: &Link,
+        awaited: &AwaitedTopics,
+        request: OperationRequest,
+        cause: &Cause,
+    ) -> ApplyResult {
+        if awaited.values().any(|topics| topics.len() > AWAITED_TOPICS_MAX) {
+            return Err(CommandError::Illegal(format!(
+                "a group waits for at most {AWAITED_TOPICS_MAX} topics"
+            )));
+        }
+        let outcome = self.apply_request(link, request, cause)?;
+        if outcome != Outcome::Done {
+            return Ok(outcome);
+        }
+        let carriers = self.routes().opposite(link).filter(|back| !back.carried_groups.is_empty());
+        for id in Vec::from_iter(carriers.map(|back| back.id.clone())) {
+            let back = self.link_mut(&id)?;
+            for (group, topics) in awaited.iter().filter(|(group, _)| back.carried_groups.contains(*group)) {
+                back.awaited_topics.insert(group.clone(), topics.clone());
             }
         }
         Ok(outcome)

@@ -37,7 +37,9 @@ impl Action {
             | Self::RequestRescue { .. }
             | Self::AdvanceRescue { .. }
             | Self::RecordChange(Change::RecordsReplayed { .. }) => Feature::SafeDefaults.level(),
-            Self::RequestOperation { request, .. } if request.blocks_late() => Feature::SafeDefaults.level(),
+            Self::RequestOperation { request, .. } if request.needs_safe_defaults() => {
+                Feature::SafeDefaults.level()
+            }
             _ if self.configs().iter().any(|configs| has_key_of_safe_defaults(configs)) => {
                 Feature::SafeDefaults.level()
             }

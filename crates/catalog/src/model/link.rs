@@ -64,6 +64,8 @@ pub struct Link {
     pub rescue: Option<Arc<crate::rescue::Rescue>>,
     /// Set on a rescue link, to the link whose copies it reads.
     pub rescues: Option<LinkId>,
+    /// The opposite link's mirrors that a carried group waits for. A group without an entry waits for all of them.
+    pub awaited_topics: crate::link_operation::AwaitedTopics,
 }
 
 impl Link {

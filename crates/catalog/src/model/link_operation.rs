@@ -17,6 +17,9 @@ use crate::risks::{NAMES_MAX, Names};
 use crate::stop::StopKind;
 use crate::unfinished::Unfinished;
 
+/// The limit for one group in [`Link::awaited_topics`]. Each wave renews the entries, so a part of a group's topics is enough.
+pub const AWAITED_TOPICS_MAX: usize = 16;
+pub type AwaitedTopics = crate::PersistentMap<Arc<str>, BTreeSet<Arc<str>>>;
 /// The limit for [`Link::carried_groups`].
 pub const CARRIED_GROUPS_MAX: usize = 5_000;
 
@@ -231,15 +234,23 @@ pub enum OperationRequest {
     },
     /// A failover that may [block its source topics](crate::write_blocks::ReturnBlock) when their cluster returns.
     FailOverAndBlock,
+    /// A wave that renews [`Link::awaited_topics`] in the links that carry these groups.
+    Awaiting {
+        topics: AwaitedTopics,
+        request: Box<OperationRequest>,
+    },
 }
 
 impl OperationRequest {
-    pub(crate) fn blocks_late(&self) -> bool {
+    pub(crate) fn needs_safe_defaults(&self) -> bool {
         match self {
             Self::Skipping { request, .. } | Self::Wave { request, .. } | Self::Carrying { request, .. } => {
-                request.blocks_late()
+                request.needs_safe_defaults()
             }
-            other => matches!(other, Self::PromoteWhenQuiet { .. } | Self::FailOverAndBlock),
+            other => matches!(
+                other,
+                Self::PromoteWhenQuiet { .. } | Self::FailOverAndBlock | Self::Awaiting { .. }
+            ),
         }
     }
 }
@@ -256,7 +267,7 @@ impl fmt::Display for OperationRequest {
             Self::Wave { topics, request } => {
                 write!(f, "{request}, for a wave of {} of the topics", topics.len())
             }
-            Self::Carrying { request, .. } => request.fmt(f),
+            Self::Carrying { request, .. } | Self::Awaiting { request, .. } => request.fmt(f),
             Self::CancelPromotion => f.write_str("cancellation of the promotion"),
             Self::Promote { blocks_writes, back } => {
                 let reversal = if back.is_some() { " and reversal" } else { "" };

@@ -73,6 +73,7 @@ fn has_bounded_lists(link: &Link) -> bool {
         && link.latest_topics.as_ref().is_none_or(LatestTopics::is_bounded)
         && link.guests.topics.len() <= OWN_MAX
         && link.carried_groups.len() <= CARRIED_GROUPS_MAX
+        && link.awaited_topics.keys().all(|group| link.carried_groups.contains(group))
         && share_group_bytes <= share_groups::LINK_BYTES_MAX
         && differences.refused.unlisted.max(differences.writers.unlisted) <= COUNTER_MAX
 }

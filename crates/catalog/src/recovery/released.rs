@@ -14,7 +14,7 @@ pub(super) fn select(link: &mut Link) {
     let is_read = |kind: &RiskKind| *kind < RiskKind::GroupOffsetNotReverted;
     let way_back = link.homes.way_back.take().filter(|back| matches!(back, WayBack::OfDeleted(Some(_))));
     link.homes = LinkHomes { way_back, ..LinkHomes::default() };
-    link.carried_groups = Default::default();
+    (link.carried_groups, link.awaited_topics) = Default::default();
     link.following = None;
     link.defaulted = None;
     link.skips_only_tools = false;

@@ -111,6 +111,7 @@ fn experienced_fleet() -> Catalog {
     apply_ok(&mut old, Action::FailOverMirror { mirror: key("orders") });
     let link = link_mut(&mut old);
     link.carried_groups.insert("shared".into());
+    link.awaited_topics.insert("shared".into(), ["mail".into()].into());
     let own_keys = [Link::ACL_SYNC_KEY.to_owned()].into();
     link.following = Some(following::Following { original: LinkId("original".into()), own_keys });
     link.homes.own = Some(own_topics(1, |_| "own".into()));
@@ -147,7 +148,7 @@ fn a_recovered_link_knows_what_the_lost_fleet_knew() {
     let of_link = |link: &Link| {
         let Link { carried_groups, following, homes, share_groups, access, risks, .. } = link.clone();
         (
-            carried_groups,
+            (carried_groups, link.awaited_topics.clone()),
             following,
             homes::LinkHomes { knows_all_mirrors: false, ..homes },
             share_groups,

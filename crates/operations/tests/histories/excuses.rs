@@ -14,7 +14,6 @@ use catalog::access::DifferenceList;
 use catalog::acls::AclState;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use offset_rules::plan::original;
-use offset_rules::settings::OffsetSettings;
 
 use crate::claim::alarms;
 use crate::cluster::partition;
@@ -70,7 +69,6 @@ impl World {
                 groups.extend(self.visitors_without_new_record(link));
                 groups.extend(self.judge.ended.difference(&self.judge.started));
                 groups.extend(self.newcomers_ahead(link).chain(self.groups_that_never_arrived(link)));
-                groups.extend(self.moved_before_last_wave(link));
                 has_groups(groups)
             }
             ShareGroupsNotSynced => has_groups([self.missed_by_failover(), self.rival_inboxes()].concat()),
@@ -81,18 +79,6 @@ impl World {
     /// Returns the groups of which the former source can have offsets that a failover has missed.
     fn missed_by_failover(&self) -> Vec<Group> {
         self.judge.started.iter().copied().filter(|_| self.judge.has_hurried).collect()
-    }
-
-    /// Returns each shared group that has moved and was rewound, while the link still carries its commits for a later wave. The
-    /// clusters then look exactly as if it had stayed, and read on.
-    pub fn moved_before_last_wave(&self, link: &Link) -> impl Iterator<Item = Group> {
-        let settings = OffsetSettings::of(&link.configs);
-        let rewound = self.judge.rewound.difference(&self.judge.carried).copied();
-        rewound.filter(move |group| {
-            settings
-                .as_ref()
-                .is_some_and(|settings| settings.awaits_wave(&self.fleet.catalog, link, &group.id()))
-        })
     }
 
     /// Two sites can use one id for different share groups. The config of a group can also outlast its lost cluster.

@@ -113,8 +113,6 @@ pub struct Judge {
     pub left_uncarried: BTreeSet<Group>,
     /// The groups that have ended with a lost cluster. Other clusters can still have their offsets.
     pub ended: BTreeSet<Group>,
-    /// The groups that an operator has reset.
-    pub rewound: BTreeSet<Group>,
     read: BTreeSet<(Group, u32)>,
     /// The records that a group may read once more, because a failover has not waited for its offsets.
     repeatable: BTreeSet<(Group, u32)>,
@@ -142,7 +140,6 @@ impl Judge {
     }
 
     pub fn on_reset(&mut self, group: Group) {
-        self.rewound.insert(group);
         self.read.retain(|(reader, _)| *reader != group);
     }
 

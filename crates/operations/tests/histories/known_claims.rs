@@ -386,11 +386,42 @@ fn a_way_back_reports_the_users_that_it_leaves_in_a_topics_possible_home() {
 }
 
 #[test]
-fn a_link_names_a_rewound_group_that_has_moved_before_the_last_wave() {
+fn a_group_that_has_moved_before_the_last_wave_keeps_its_rewind() {
     let (out, shared) = (Via(West, South, 0), Group(West, Shared));
     let (first, second) = (Stream(West, A), Stream(West, B));
     let before = [Create(ORDERS), Create(first), Create(second), Consume(shared)];
     let events =
         [Wave(out, second, Unasked), Wave(out, first, Unasked), Reset(shared), Leave(Via(South, West, 0))];
     assert_no_fault(CHAIN, &before, &events);
+}
+
+#[test]
+fn a_carried_group_waits_for_no_topic_of_another_link() {
+    let edges = &[
+        Edge(East, West, Plain),
+        Edge(East, South, Prefixed),
+        Edge(West, South, Plain),
+        Edge(South, West, Prefixed),
+    ];
+    assert_no_fault(
+        edges,
+        &[
+            Create(Stream(East, A)),
+            Create(Stream(West, A)),
+            Create(Stream(West, B)),
+            Consume(Group(West, Shared)),
+            Create(Stream(South, A)),
+        ],
+        &[
+            Switch(Via(West, South, 0), Trusted),
+            Wave(Via(South, West, 1), Stream(West, A), Trusted),
+            Switch(Via(East, West, 0), Trusted),
+            Produce(Stream(West, A), 1),
+            Consume(Group(West, Shared)),
+            Failover(Via(South, West, 1)),
+            Resume,
+            Consume(Group(West, Shared)),
+            Switch(Via(West, East, 0), Trusted),
+        ],
+    );
 }

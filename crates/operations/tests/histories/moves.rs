@@ -86,25 +86,9 @@ impl World {
         }
     }
 
-    /// An operator who fails over although the link names such a group loses that group's rewind.
-    fn accept_missed_rewinds(&mut self, link: &Link) {
-        let risks =
-            link.mirrors.values().filter_map(|mirror| mirror.risks.get(&RiskKind::GroupOffsetObsolete));
-        let named =
-            BTreeSet::from_iter(risks.flat_map(|risk| risk.observed.groups.first.iter().map(|id| &**id)));
-        let logs = self.copies(link).into_iter().map(|(_, place)| self.log(&place));
-        let records = Vec::from_iter(logs.flat_map(|log| log.records.iter().flatten().copied()));
-        for group in Vec::from_iter(self.moved_before_last_wave(link)) {
-            if named.contains(&*group.id()) {
-                self.judge.on_stranded(group, &records);
-            }
-        }
-    }
-
     fn before_failover(&mut self, id: &LinkId) -> Played {
         let link = self.link(id);
         self.accept_named_skips(&link);
-        self.accept_missed_rewinds(&link);
         if !self.is_data_settled() {
             let (cluster, copies) = (self[destination(&link)].clone(), self.copies(&link));
             let lacks_offset =
@@ -377,7 +361,9 @@ impl World {
         if wave.is_none() {
             self.end_carrying(&moved);
         }
-        if let OperationRequest::Carrying { groups, .. } = &request {
+        if let OperationRequest::Awaiting { request: wave, .. } = &request
+            && let OperationRequest::Carrying { groups, .. } = &**wave
+        {
             let shared = self.sites.iter().map(|site| Group(*site, Reader::Shared));
             self.judge.carried.extend(shared.filter(|group| groups.contains(&*group.id())));
         }

@@ -11,7 +11,7 @@ mod tests;
 mod wave;
 
 use actors::lifecycle::preflight::PreflightError;
-use api_model::{LinkOperationRow, PromoteLink, SharedWithWave};
+use api_model::{LinkOperationRow, PromoteLink};
 use assessment::protection::Facts;
 use catalog::Link;
 use catalog::link_operation::ReverseLink;
@@ -92,7 +92,7 @@ async fn read_facts<'a>(
     let stop = Facts { catalog, link: &observed, snapshot: &snapshot };
     let shared = match &promotion.wave {
         Some(wave) => wave.read_shared(api, catalog, &observed).await?,
-        None => SharedWithWave::default(),
+        None => Default::default(),
     };
     let clients = clients::before_stop(api, stop, &mirrors, StopKind::Promote).await;
     clients.update(&mut observed, api.clock.now_ms());

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actors::lifecycle::preflight::failback::whole_link::is_within;
-use api_model::{SharedWithWave, TopicOutcome};
+use actors::lifecycle::preflight::wave::Shared;
+use api_model::TopicOutcome;
 use assessment::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
 use catalog::Link;
@@ -37,7 +38,7 @@ pub struct PromotionFacts<'a> {
     pub observed: Link,
     pub snapshot: FleetSnapshot,
     /// This is empty unless the promotion is a wave.
-    pub shared: SharedWithWave,
+    pub shared: Shared,
     pub clients: ClientFacts,
     pub needs: Verdict,
     pub history: Option<HistoryFacts>,
@@ -74,7 +75,7 @@ impl<'a> PromotionFacts<'a> {
 
     fn carried_groups(&self) -> BTreeSet<Arc<str>> {
         let of_link =
-            |back| super::wave::carried_groups(&self.rest.catalog, self.promoted, back, &self.shared);
+            |back| super::wave::carried_groups(&self.rest.catalog, self.promoted, back, &self.shared.listed);
         self.back.as_ref().map(of_link).unwrap_or_default()
     }
 
@@ -90,6 +91,7 @@ impl<'a> PromotionFacts<'a> {
     pub fn decide(self) -> Decision {
         let (mut plan, skipped) = self.plan_stop();
         let groups = self.carried_groups();
+        let awaited = super::wave::awaited_topics(&self.rest.catalog, self.promoted, &self.shared, &groups);
         let Self { promotion, rest, promoted, back, reversal, .. } = self;
         if let Some(reversal) = reversal {
             add_reversal(&mut plan, reversal);
@@ -107,6 +109,9 @@ impl<'a> PromotionFacts<'a> {
         if !groups.is_empty() {
             request = OperationRequest::Carrying { groups, request: Box::new(request) };
         }
+        if !awaited.is_empty() {
+            request = OperationRequest::Awaiting { topics: awaited, request: Box::new(request) };
+        }
         Decision { plan, request: skipping::request(request, skipped) }
     }
 
@@ -117,10 +122,10 @@ impl<'a> PromotionFacts<'a> {
         let mut plan = OperationPlan::new(promotion.kind());
         match &promotion.wave {
             Some(wave) => {
-                let is_carried = self.carried_groups().len() == self.shared.groups.len();
+                let is_carried = self.carried_groups().len() == self.shared.listed.groups.len();
                 let back = self.back.as_ref().and_then(|back| super::wave::configs_of(&rest.catalog, back));
                 let back = promotion.reverses.then(|| back.as_ref().unwrap_or(&promoted.configs));
-                wave.add_stops(&mut plan, whole, &self.shared, back, is_carried);
+                wave.add_stops(&mut plan, whole, &self.shared.listed, back, is_carried);
             }
             None => plan.add_stops(whole, StopKind::Promote),
         }

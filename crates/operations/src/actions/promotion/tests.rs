@@ -45,7 +45,7 @@ fn decide(
         back: body.reverse.then(|| ReverseLink::New(fixture::reverse_link())),
         observed,
         snapshot,
-        shared: SharedWithWave::default(),
+        shared: Shared::default(),
         clients: Default::default(),
         needs: Verdict::default(),
         history: None,

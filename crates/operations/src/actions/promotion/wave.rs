@@ -7,11 +7,11 @@ use actors::lifecycle::preflight::{PreflightError, wave};
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{SharedWithWave, text};
 use assessment::protection::Facts;
-use catalog::link_operation::{CARRIED_GROUPS_MAX, ReverseLink};
+use catalog::link_operation::{AwaitedTopics, CARRIED_GROUPS_MAX, ReverseLink};
 use catalog::positions::GROUP_ID_BYTES_MAX;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Feature, Link};
 use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use settings::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY};
@@ -62,7 +62,7 @@ impl Wave {
         Ok(Self { globs, topics: known.into_iter().map(|(name, _)| name.clone()).collect() })
     }
 
-    pub async fn read_shared(&self, api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<SharedWithWave> {
+    pub async fn read_shared(&self, api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<wave::Shared> {
         let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
         Ok(wave::shared(&source, catalog, link, &self.topics).await)
     }
@@ -110,6 +110,23 @@ pub(super) fn carried_groups(
     let selected =
         groups.filter(|group| group.len() <= GROUP_ID_BYTES_MAX && settings.at_source(group) == Some(group));
     selected.take(CARRIED_GROUPS_MAX.saturating_sub(carried)).map(Into::into).collect()
+}
+
+/// Returns the topics for which the groups wait that a reverse link carries, or will carry after this wave.
+pub(super) fn awaited_topics(
+    catalog: &Catalog,
+    link: &Link,
+    shared: &wave::Shared,
+    added: &BTreeSet<Arc<str>>,
+) -> AwaitedTopics {
+    let is_carried = |group: &Arc<str>| {
+        added.contains(group)
+            || catalog.routes().opposite(link).any(|back| back.carried_groups.contains(group))
+    };
+    // After an incomplete read, a group may have more topics than were found.
+    let is_known = shared.listed.not_checked.is_empty() && catalog.supports(Feature::SafeDefaults);
+    let awaited = shared.awaited.iter().filter(|(group, _)| is_known && is_carried(group));
+    awaited.map(|(group, topics)| (group.clone(), topics.clone())).collect()
 }
 
 fn warnings(link: &Link, shared: &SharedWithWave, back: Option<&Configs>, is_carried: bool) -> Vec<String> {

@@ -2,6 +2,7 @@
 
 mod application;
 mod cut_permissions;
+mod debezium;
 mod disasters;
 mod flink;
 mod interleaved;
