@@ -52,8 +52,9 @@ impl FileSource {
 
     /// Starts the only worker. It runs the connector if the cluster's config topic has it.
     pub fn spawn(&self, cluster: &KafkaCluster) -> Result<Process> {
-        let settings =
-            format!("exactly.once.source.support=enabled\nkey.converter={CONVERTER}\nvalue.converter={CONVERTER}");
+        let settings = format!(
+            "exactly.once.source.support=enabled\nkey.converter={CONVERTER}\nvalue.converter={CONVERTER}"
+        );
         self.connect.spawn(cluster, &settings, &[])
     }
 
