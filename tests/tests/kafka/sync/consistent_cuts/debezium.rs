@@ -59,6 +59,7 @@ fn debezium_loses_no_change_in_a_failover() {
 
         let load = shop.start_load()?;
         shop.protect(&west, LINK)?;
+        shop.check_script_reads_busy_topic()?;
         shop.stall(&east, &west)?;
         let worker = shop.fail_over(worker, &mut east, &west, LINK)?;
         shop.check_changes(load, &west).context("after the failover")?;
@@ -139,6 +140,8 @@ impl<'a> Shop<'a> {
                 "database.dbname": postgres::NAME,
                 "topic.prefix": name,
                 "heartbeat.interval.ms": "1000",
+                // The offsets topic then gets records more often than a fetch waits by default.
+                "poll.interval.ms": "50",
                 "tombstones.on.delete": "false",
             });
             for line in block("properties", 1)?.lines() {
@@ -188,6 +191,14 @@ impl<'a> Shop<'a> {
 
     fn advance_slot(&self, standby: &KafkaCluster) -> Result<()> {
         self.shell(&for_standby(&block("sh", 0)?, standby))
+    }
+
+    /// East's offsets topic is never quiet. The script must still get to the slot, which the connector holds.
+    fn check_script_reads_busy_topic(&self) -> Result<()> {
+        let error =
+            self.shell(&block("sh", 0)?.replace("west", "east")).err().context("an active slot has moved")?;
+        ensure!(error.to_string().contains("is active"), error.context("read a busy offsets topic"));
+        Ok(())
     }
 
     fn shell(&self, command: &str) -> Result<()> {
