@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use catalog::acls::AclState;
-use kafka::api::acls::Acl;
+use kafka::api::acls::{Acl, Permission};
 
 use super::{AclPlan, AclPlanInput};
 use crate::grants::{
@@ -88,6 +88,14 @@ impl AclPlan {
             }
             // An ACL that no longer matches the filters is left unchanged.
             (_, true) if !input.is_selected(acl) => {}
+            // The grant was absent before Lockstep's request, and no client depends on a running mirror.
+            (Some(AclState::Intended), true)
+                if acl.permission == Permission::Allow
+                    && input.mirrors.mirrored.contains(&acl.resource_name)
+                    && is_literal_for(acl, &acl.resource_name) =>
+            {
+                self.delete(input, acl, GONE);
+            }
             (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {
                 let why = "is not known to have been written by Lockstep, whose request had no confirmed result: \
                      delete it manually";

@@ -470,3 +470,21 @@ fn a_pattern_whose_creation_got_no_response_follows_its_revocation_after_a_round
     ];
     assert_no_fault(&[Edge(East, West, Plain)], &[SkipHistory, Create(ORDERS)], &events);
 }
+
+#[test]
+fn a_part_of_a_write_grant_whose_request_had_no_response_is_revoked_with_it() {
+    assert_no_fault(
+        &[Edge(East, West, Plain)],
+        &[Create(Stream(East, A)), Grant(Write(Stream(East, A)))],
+        &[
+            Switch(Via(East, West, 0), Unasked),
+            Recover(Via(West, East, 0)),
+            Resume,
+            SyncAcls(Via(East, West, 0), Unanswered),
+            Grant(Read(Stream(East, A))),
+            Revoke(Write(Stream(East, A))),
+            Revoke(Read(Stream(East, A))),
+            Settle,
+        ],
+    );
+}
