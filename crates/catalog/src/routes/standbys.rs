@@ -130,8 +130,9 @@ impl<'a> Routes<'a> {
             Some(side) => side == Side::Source,
             None => !stopped.mirror.is_promoted() && earlier.first().is_some_and(Hop::is_copy),
         };
-        (have_stayed && stopped.mirror.may_have_taken_clients() && !stopped.link.is_reverse_of(link))
-            .then_some(*stopped)
+        // A copy that returns under another name is no way back for the stopped mirror.
+        let is_way_back = stopped.link.is_reverse_of(link) && mirror.name == stopped.mirror.source_topic;
+        (have_stayed && stopped.mirror.may_have_taken_clients() && !is_way_back).then_some(*stopped)
     }
 
     /// Returns the mirror of a third cluster's link that has the source topic of a stopped mirror. A failback needs its name.

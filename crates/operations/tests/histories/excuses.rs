@@ -143,6 +143,11 @@ impl World {
         self[source(link)].acls.iter().filter(is_named).cloned()
     }
 
+    pub fn is_left_in_possible_home(&self, Place(site, _): &Place, acl: &Acl) -> bool {
+        let mut links = self.fleet.catalog.links.values().filter(|link| destination(link) == *site);
+        links.any(|link| self.left_in_possible_home(link).any(|left| left == *acl))
+    }
+
     /// Returns the write patterns that a third cluster's link has withdrawn at the destination, if a topic was born after that.
     /// The stop grants nothing on that topic, and the link says so. The other link's next round brings the pattern back.
     pub fn withdrawn_write_patterns(&self, link: &Link) -> impl Iterator<Item = Acl> {

@@ -464,6 +464,11 @@ impl World {
                 {
                     true
                 }
+                Rule::ReadAll(_)
+                    if self.is_left_in_possible_home(home, acl) && self.reports_refusal(home, acl) =>
+                {
+                    true
+                }
                 // The owner of a cluster on the stream's way may refuse a guest.
                 Rule::Read(_) if home.0 != stream.0 && self.sites.iter().any(distrusts) => true,
                 _ => self.admits(home, acl),

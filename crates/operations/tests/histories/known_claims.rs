@@ -425,3 +425,33 @@ fn a_carried_group_waits_for_no_topic_of_another_link() {
         ],
     );
 }
+
+#[test]
+fn a_copy_that_returns_under_a_prefix_is_not_protected_behind_a_drill() {
+    assert_no_fault(
+        &[Edge(East, South, Prefixed), Edge(South, East, Plain)],
+        &[Create(Stream(South, A))],
+        &[
+            Switch(Via(South, East, 0), Unasked),
+            Create(Stream(South, New)),
+            Switch(Via(East, South, 1), Unasked),
+            Drill(Via(South, East, 0), Group(South, Queue)),
+            Weeks,
+        ],
+    );
+}
+
+#[test]
+fn a_way_back_reports_the_auditor_that_its_failover_leaves_in_a_possible_home() {
+    assert_no_fault(
+        &[Edge(East, West, Plain), Edge(West, East, Plain)],
+        &[Create(Stream(East, A)), Create(Stream(East, B)), Create(Stream(West, A))],
+        &[
+            Wave(Via(East, West, 0), Stream(East, A), Unasked),
+            Grant(ReadAll(East)),
+            Migrate(Via(East, West, 0), Unasked),
+            Switch(Via(West, East, 0), Unasked),
+            Leave(Via(East, West, 1)),
+        ],
+    );
+}

@@ -277,7 +277,16 @@ impl World {
             }
             (None, _) => self.homes.get(&stream).filter(|home| self.is_up(home.0)).cloned(),
         };
-        group.streams().into_iter().map(place).collect()
+        // The manual keeps the readers of a restored topic stopped until they have their offsets back.
+        let has_offsets = |Place(site, topic): &Place| {
+            let mut pending = self.fleet.catalog.restored_offsets.iter();
+            !pending.any(|(key, groups)| {
+                key.topic == *topic
+                    && destination(&self.link(&key.link)) == *site
+                    && groups.contains_key(&group.id())
+            })
+        };
+        group.streams().into_iter().map(|stream| place(stream).filter(has_offsets)).collect()
     }
 }
 
