@@ -1,7 +1,11 @@
 //! Reports the batches of a fetch response to the planner. This module does no I/O.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use catalog::cuts::SealedOffset;
 use data_path::staging::chunk::Chunk;
+use data_path::staging::lasting;
 use data_path::staging::leaders::Ends;
 use kafka::api::fetch::{FetchedPartition, TopicPartition};
 use kafka::record::batch::RawBatch;
@@ -70,6 +74,7 @@ impl Scan<'_> {
             Role::Invisible => {}
             Role::AbortMarker => planner.on_abort_marker(at, header.producer_id, header.base_offset),
             Role::CommitMarker => {
+                planner.on_commit_time(at, header.producer_id, header.max_timestamp);
                 planner.on_commit_marker(at, (header.producer_id, header.producer_epoch), header.base_offset)
             }
             Role::Plain if &*at.topic == TRANSACTION_STATE => each_record(batch, |record| {
@@ -82,11 +87,7 @@ impl Scan<'_> {
                 let commits = self.commits(planner, at, batch)?;
                 planner.on_plain_batch(at, header.next_offset(), commits);
             }
-            Role::Transactional if self.first_sweep.is_empty() => {
-                return Err(format!(
-                    "the source has transactions but no topic {TRANSACTION_STATE}; cuts need Apache Kafka"
-                ));
-            }
+            Role::Transactional if self.first_sweep.is_empty() => return Err(without_transaction_state()),
             Role::Transactional => {
                 let commits = self.commits(planner, at, batch)?;
                 if planner.covers(at) || !commits.is_empty() {
@@ -142,6 +143,17 @@ impl Scan<'_> {
     }
 }
 
+/// Returns the topics in which a batch of `__consumer_offsets` commits offsets.
+pub fn committed_topics(at: &TopicPartition, batch: &RawBatch) -> Result<BTreeSet<Arc<str>>, String> {
+    let mut topics = BTreeSet::new();
+    each_record(batch, |record| {
+        let decoded = coordinator_logs::offset_commit(record.key.unwrap_or_default(), record.value);
+        topics.extend(decoded.map_err(|error| unreadable(at, &error))?.map(|commit| commit.topic.into()));
+        Ok(())
+    })?;
+    Ok(topics)
+}
+
 fn each_record(
     batch: &RawBatch,
     mut visit: impl FnMut(Record<'_>) -> Result<(), String>,
@@ -150,5 +162,11 @@ fn each_record(
 }
 
 fn unreadable(at: &TopicPartition, error: &FormatError) -> String {
-    format!("this version of Lockstep cannot read the source's {}: {error}", at.topic)
+    lasting(&format!("this version of Lockstep cannot read the source's {}: {error}", at.topic))
+}
+
+pub fn without_transaction_state() -> String {
+    lasting(&format!(
+        "the source has transactions but no topic {TRANSACTION_STATE}, and cuts need Apache Kafka"
+    ))
 }

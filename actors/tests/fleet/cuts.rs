@@ -41,8 +41,18 @@ async fn start(partitions: u32, profile: Profile) -> TestFleet {
     let client = Client::new(ClientConfig::from_configs(&configs).expect("valid"), world.dial());
     let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
     prepare_destination(&client, &port, &link(&world), world.clocks().wall.now_ms()).await.expect("prepared");
+    stage_all(&world.consensus);
     world.run_node(1, world.dial()).await;
     world
+}
+
+/// Puts the link's mirrors into its cut, as their first transactions would.
+pub fn stage_all(consensus: &FakeConsensus) {
+    let link = consensus.catalog().links[&mirror().link].clone();
+    let step = CutStep::Enlist(link.mirrors.keys().cloned().collect());
+    consensus
+        .apply(Action::AdvanceCuts { link: link.id.clone(), term: link.cuts.term, step })
+        .expect("accepted");
 }
 
 fn link(world: &TestFleet) -> Arc<Link> {

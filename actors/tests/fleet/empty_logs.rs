@@ -242,6 +242,7 @@ async fn an_auto_created_mirror_in_an_empty_topic_joins_the_cut() {
         .apply(Action::AlterLinkConfigs { link: mirror().link, expected, configs })
         .expect("accepted");
     world.wait_until_exact(30 * SECOND).await;
+    crate::cuts::stage_all(&world.consensus);
     world.until("a cut", 60 * SECOND, || recorded(&world).cut.sealed.is_some()).await;
     world.write_once();
     world.wait_until_exact(30 * SECOND).await;

@@ -54,8 +54,8 @@ impl DestinationMirrors {
         let is_standby = matches!(catalog.routes().role(link), Role::Standby);
         let mut all = Self { is_standby, ..Self::default() };
         let links = || catalog.routes().arriving_at(&link.destination_cluster_id);
-        all.has_staging = link.is_transactional()
-            || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
+        all.has_staging = link.expects_staging()
+            || links().any(|link| link.expects_staging() || !link.cuts.staging_topics.is_empty());
         all.has_records = link.keeps_record() || links().any(|link| link.keeps_record());
         let records = links().filter_map(|link| catalog.acls.get(&link.id));
         for record in records {

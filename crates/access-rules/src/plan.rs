@@ -138,7 +138,11 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
             DesiredState::Skipped(_) | DesiredState::Withheld(_) if input.is_created_pattern(acl) => {}
             DesiredState::Skipped(why) => plan.skip(input, acl, why),
             DesiredState::Withheld(why) => plan.withhold(input, acl, why),
-            DesiredState::Wanted if input.mirrors.has_staging && staging::opens_to_everyone(acl) => {
+            DesiredState::Wanted
+                if input.mirrors.has_staging
+                    && staging::opens_to_everyone(acl)
+                    && !at_destination.contains(acl) =>
+            {
                 plan.errors.insert(acl.clone(), staging::OPEN_TO_EVERYONE.into());
             }
             DesiredState::Wanted => plan.write(input, acl),

@@ -5,10 +5,10 @@
 
 use catalog::cuts::STAGING_PREFIX;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
-use kafka::authorizer::{EVERY_PRINCIPAL, Resource, overlap};
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, overlap};
 
 pub const OPEN_TO_EVERYONE: &str = "lets every user read the staging topics of failover.consistency=transactional, so it \
-     is not copied: name its users or topics, or exclude it in acl.filters, and delete any copy at the destination";
+     is not copied: name its users or topics, or exclude it in acl.filters";
 
 /// Returns the pattern of all staging topics.
 pub fn topics() -> Resource {
@@ -45,4 +45,23 @@ pub fn guard(acl: &Acl) -> Option<Acl> {
 
 pub fn is_guard(acl: &Acl) -> bool {
     &*acl.resource_name == STAGING_PREFIX && &*acl.principal != EVERY_PRINCIPAL && *acl == deny_for(acl)
+}
+
+/// Names a user who could read the staging topic, although its mirror refuses that user.
+pub fn exposure(destination: &Authorizer<'_>, mirror: &str, staging_topic: &str) -> Option<String> {
+    let [copy, original] = [staging_topic, mirror].map(|name| Resource::literal(ResourceType::Topic, name));
+    let named = destination.applying(&copy).chain(destination.applying(&original)).map(Requester::of);
+    let reads = |user, topic| destination.allows(user, Operation::Read, topic);
+    let user = named
+        .chain([Requester::STRANGER])
+        .find(|user| reads(*user, &copy) == Some(true) && reads(*user, &original) == Some(false))?;
+    let cure = match user.principal {
+        EVERY_PRINCIPAL => "give Lockstep's user an ACL on",
+        _ => "deny that user",
+    };
+    Some(format!(
+        "{} could read in a staging topic what mirror topic '{mirror}' refuses; at the destination, {cure} the topic \
+         prefix '{STAGING_PREFIX}', or set failover.consistency=ordered",
+        user.principal
+    ))
 }

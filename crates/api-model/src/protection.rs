@@ -57,10 +57,13 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Returns `consistent as of TIME` or `not consistent, because REASON`.
+    /// Returns `consistent as of TIME`, or for example `not consistent, because REASON`.
     pub fn verdict(&self) -> String {
         match self.consistent {
-            true => format!("consistent as of {}", self.as_of.as_deref().unwrap_or("an unknown time")),
+            true => match &self.as_of {
+                Some(time) => format!("consistent as of {time}"),
+                None => "consistent, because the mirrors have no transactions".to_owned(),
+            },
             false => format!("not consistent, because {}", self.reason.as_deref().unwrap_or("it has no cut")),
         }
     }

@@ -116,10 +116,12 @@ impl Follower<'_> {
             && self.record(group, at).is_none()
     }
 
-    /// Returns true for a reversed topic of a transactional link. It keeps the offsets of the transactions that the failover
+    /// Returns true for a reversed topic of a link with cuts. It keeps the offsets of the transactions that the failover
     /// has lost, while the failback has removed their results from the other topics.
     fn rewinds_inherited(self, at: &TopicPartition) -> bool {
-        self.link.is_transactional()
+        let has_cuts =
+            |link: &Link| link.asks_for_cuts() || (link.is_transactional() && link.transactions.has_any);
+        (has_cuts(self.link) || self.catalog.routes().opposite(self.link).any(has_cuts))
             && self.link.mirrors.get(&at.topic).is_some_and(|mirror| mirror.former_source.is_some())
     }
 }

@@ -189,6 +189,7 @@ declare_keys! {
         /// `ordered`, offsets wait until all mirrors of the link have the records that were written before them, so
         /// that a group repeats work instead of skipping it. The offset sync then runs at least every 5 s.
         /// With `transactional`, a failover of the whole link also keeps each transaction whole, with its offsets.
+        /// Only the topics with transactions are staged for that.
         FAILOVER_CONSISTENCY =
             Key::one_of(Link::CONSISTENCY_KEY, &["partition", Link::ORDERED, Link::TRANSACTIONAL]).live();
         /// With `transactional`, how long a failover may take to write the rest of its cut. After that, the mirrors stop

@@ -11,13 +11,14 @@ use super::{Planner, is_internal};
 /// What the transactions of one producer have committed in one round.
 #[derive(Debug, Default)]
 pub struct CommitCoverage {
-    has_covered: bool,
+    /// The topics of the cut in which they have committed offsets.
+    inputs: BTreeSet<Arc<str>>,
     uncovered: Uncovered,
 }
 
 impl CommitCoverage {
     pub fn add(&mut self, part: &super::Part) {
-        self.has_covered |= !part.commits.is_empty();
+        self.inputs.extend(part.commits.iter().map(|commit| commit.partition.topic.clone()));
         add_all(&mut self.uncovered, &part.uncovered);
     }
 }
@@ -31,10 +32,11 @@ impl Planner {
         let mut commits = std::mem::take(&mut self.commit_coverage);
         for transaction in self.pending.values() {
             if let Some(coverage) = commits.get_mut(&transaction.producer) {
-                let writes_to_cut = transaction.partitions.iter().any(|at| self.covers(at));
-                if !writes_to_cut && !coverage.has_covered {
+                let output = transaction.partitions.iter().find(|at| self.covers(at));
+                if output.is_none() && coverage.inputs.is_empty() {
                     continue;
                 }
+                self.companions.join(coverage.inputs.iter().chain(output.map(|at| &at.topic)));
                 add_all(&mut self.uncovered, &std::mem::take(&mut coverage.uncovered));
                 for at in &transaction.partitions {
                     if !self.covers(at) && !is_internal(&at.topic) {

@@ -21,6 +21,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use catalog::cuts::Uncovered;
+use catalog::transactions::Companions;
+use data_path::staging::lasting;
 use kafka::api::fetch::TopicPartition;
 use kafka::record::coordinator_logs::{TRANSACTION_STATE, TransactionState, is_internal};
 
@@ -56,6 +58,9 @@ pub struct Planner {
     /// This round's transactional commits, by the producer id and epoch of their markers.
     commit_coverage: BTreeMap<(i64, i16), CommitCoverage>,
     last_removal: Option<TopicPartition>,
+    /// The time of each producer id's last commit marker in the first rounds.
+    early_commits: BTreeMap<i64, i64>,
+    pub companions: Companions,
 }
 
 impl Planner {
@@ -75,6 +80,17 @@ impl Planner {
 
     pub fn round(&self) -> u64 {
         self.round
+    }
+
+    pub fn early_commits(&self) -> &BTreeMap<i64, i64> {
+        &self.early_commits
+    }
+
+    pub fn on_commit_time(&mut self, at: &TopicPartition, producer_id: i64, at_ms: i64) {
+        if self.round <= WARM_UP_ROUNDS && self.covers(at) {
+            let last_ms = self.early_commits.entry(producer_id).or_default();
+            *last_ms = at_ms.max(*last_ms);
+        }
     }
 
     pub fn position(&self, at: &TopicPartition) -> i64 {
@@ -140,7 +156,9 @@ impl Planner {
         if !transaction.partitions.iter().any(|at| self.logs.contains_key(at)) {
             return;
         }
-        let writes_to_cut = transaction.partitions.iter().any(|at| self.covers(at));
+        let covered = Vec::from_iter(transaction.partitions.iter().filter(|at| self.covers(at)));
+        let writes_to_cut = !covered.is_empty();
+        self.companions.join(covered.into_iter().map(|at| &at.topic));
         for at in &transaction.partitions {
             match self.logs.get_mut(at) {
                 Some(log) => {
@@ -241,7 +259,7 @@ impl Planner {
         let aborts = self.logs.values().map(|log| log.outcomes.aborted.len());
         match parts.chain(commits).chain(aborts).chain(transactions).sum::<usize>() {
             ..=ENTRIES_MAX => Ok(()),
-            _ => Err(format!("more than {ENTRIES_MAX} batches and commits wait for a cut")),
+            _ => Err(lasting(&format!("more than {ENTRIES_MAX} batches and commits wait for a cut"))),
         }
     }
 
@@ -333,11 +351,11 @@ impl Planner {
         let ambiguous =
             self.logs.values().flat_map(Log::owned_parts).filter(|part| part.first_owner != part.last_owner);
         if let Some(transaction) = ambiguous.map(|part| &self.pending[&part.first_owner]).find(is_overdue) {
-            return Some(format!(
+            return Some(lasting(&format!(
                 "transactional id '{}' uses transaction version 1, and commits too often for the round trip to the source; \
                  raise its commit.interval.ms, or use brokers and clients of Kafka 4",
                 transaction.transactional_id
-            ));
+            )));
         }
         self.last_removal.as_ref().map(|at| {
             format!(

@@ -3,10 +3,12 @@
 //! - `start` checks the last seal against both clusters, and finds the first positions.
 //! - `read` fetches and stages the records of a round.
 //! - `seal` turns the planner's cut into a catalog command.
+//! - `unstaged` finds the transactions that reach the link's other mirrors.
 
 mod read;
 mod seal;
 mod start;
+mod unstaged;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,6 +17,7 @@ use std::time::Duration;
 
 use catalog::cuts::CutStep;
 use catalog::{Link, MirrorTopic};
+use data_path::clusters::high_watermarks::TopicEnds;
 use data_path::clusters::log::topic_partition;
 use data_path::staging::leaders::{Ends, Leaders};
 use data_path::staging::writer::Writer;
@@ -71,6 +74,8 @@ struct Term<'a> {
     terms: BTreeMap<TopicPartition, BTreeMap<i64, u64>>,
     /// The idle fetch connections, by source broker.
     connections: Mutex<BTreeMap<i32, Vec<Connection>>>,
+    /// The log ends that the unstaged mirrors have last passed.
+    unstaged_ends: Mutex<TopicEnds>,
 }
 
 /// Runs one term. It ends without an error if the catalog has changed under it.
@@ -101,7 +106,10 @@ impl Term<'_> {
         while starts_ms.len() < ROUNDS_WITHOUT_CUT_MAX {
             let (round, started) = (self.planner.lock().round(), Instant::now());
             starts_ms.insert(round, self.context.pipeline.clusters().now_ms());
-            let Some(complete_round) = self.round().await? else {
+            let found = self.round().await?;
+            let outside = self.planner.lock().uncovered().topics.clone();
+            self.enlist(&outside).await?;
+            let Some(complete_round) = found else {
                 if let Some(obstacle) = self.planner.lock().obstacle() {
                     self.context.progress.lock().failure = Some(obstacle);
                 }
@@ -111,16 +119,33 @@ impl Term<'_> {
             starts_ms = starts_ms.split_off(&complete_round);
             let is_first = sealed.at.is_none();
             if let Some(step) = self.seal(round, starts_ms[&complete_round], &mut sealed)? {
-                if is_first {
-                    // Without a transaction in these rounds, no count would have exposed a former leader.
-                    self.source.confirm().await?;
-                }
-                self.context.submit(self.number, step).await?;
-                *self.context.progress.lock() = Progress::new();
+                Box::pin(self.publish(step, is_first)).await?;
             }
             sleep_until(started + ROUND_PERIOD).await;
         }
         Err(self.planner.lock().obstacle().unwrap_or_else(|| "the source's transactions do not end".into()))
+    }
+
+    async fn publish(&self, seal: CutStep, is_first: bool) -> Result<(), String> {
+        if is_first {
+            self.enlist(&self.early_inputs().await?).await?;
+            // Without a transaction in these rounds, no count would have exposed a former leader.
+            self.source.confirm().await?;
+        }
+        let link = self.context.link();
+        if link.tracks_transactions() {
+            let unchecked = self.wait_for_unstaged().await?;
+            if unchecked.is_some() != link.transactions.unchecked.is_some() {
+                self.context.submit(self.number, CutStep::Unchecked(unchecked)).await?;
+            }
+            let companions = self.planner.lock().companions.clone();
+            if companions != link.transactions.companions {
+                self.context.submit(self.number, CutStep::Join(companions)).await?;
+            }
+        }
+        self.context.submit(self.number, seal).await?;
+        *self.context.progress.lock() = Progress::new();
+        Ok(())
     }
 
     async fn round(&self) -> Result<Option<u64>, String> {

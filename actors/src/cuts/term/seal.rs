@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::cuts::{CutStep, Outcomes, Seal, SealedPartition, SealedTopic, TopicOutcomes};
+use data_path::staging::lasting;
 use tokio::time::Instant;
 
 use super::Term;
@@ -70,9 +71,9 @@ impl Term<'_> {
                 self.context.progress.lock().wait_for_transaction(open);
                 return Ok(None);
             }
-            return Err(format!(
+            return Err(lasting(&format!(
                 "the cut's group offsets and ranges exceed {BYTES_MAX} bytes; use separate links for applications that share no topic"
-            ));
+            )));
         }
         topics.retain(|name, topic| previous.topics.get(*name).is_none_or(|known| **known != *topic));
         outcomes.retain(|name, found| previous.outcomes.get(name) != Some(&*found));

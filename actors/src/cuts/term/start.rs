@@ -1,6 +1,6 @@
 //! Starts a term from the last seal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::cuts::{SealedOffset, SealedPartition};
@@ -11,8 +11,8 @@ use data_path::clusters::log::idle_tail::{CONCURRENT_COMPARISONS_MAX, matches_so
 use data_path::config::timeouts::FORMER_OWNER_WRITE_WINDOW;
 use data_path::config::topic::may_be_compacted;
 use data_path::staging::leaders::{Ends, Leaders};
-use data_path::staging::topics;
 use data_path::staging::writer::Writer;
+use data_path::staging::{lasting, topics};
 use data_path::support::concurrency::try_join_ordered;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
@@ -143,8 +143,12 @@ pub(super) async fn start<'a>(
             planner.inherit_outcomes(at, outcomes);
         }
     }
+    planner.companions = link.transactions.companions.clone();
+    let staged = BTreeSet::from_iter(link.staged_mirrors().map(|mirror| &*mirror.source_topic));
+    planner.companions.retain(|topic| staged.contains(topic));
     let planner = Mutex::new(planner);
-    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
+    let (connections, unstaged_ends) = Default::default();
+    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections, unstaged_ends })
 }
 
 /// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.
@@ -253,7 +257,9 @@ async fn baseline(
         }));
     }
     if !commits.is_empty() && source.topic(CONSUMER_OFFSETS).is_none() {
-        return Err(format!("the source has groups but no topic {CONSUMER_OFFSETS}; cuts need Apache Kafka"));
+        return Err(lasting(&format!(
+            "the source has groups but no topic {CONSUMER_OFFSETS}, and cuts need Apache Kafka"
+        )));
     }
     Ok(commits)
 }

@@ -149,7 +149,7 @@ pub fn reserved_risk(topics: &[String]) -> RiskChange {
 /// Returns the risk of a transactional link whose cut lacks selected topics, because other links have them.
 pub fn outside_cut_risk(link: &Link, owners: &BTreeMap<String, Arc<str>>) -> RiskChange {
     let observed = match owners.first_key_value() {
-        Some((topic, other)) if link.is_transactional() => Some(ObservedRisk {
+        Some((topic, other)) if link.asks_for_cuts() => Some(ObservedRisk {
             topics: owners.keys().collect(),
             ..ObservedRisk::new(format!("the link selects topic '{topic}', which link '{other}' mirrors"))
         }),

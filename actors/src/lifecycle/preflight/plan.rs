@@ -156,6 +156,7 @@ impl MirrorPlan {
 /// The mirror topic as it would be recorded.
 pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
     MirrorTopic {
+        transactions: Default::default(),
         name: plan.mirror_topic.as_str().into(),
         source_topic: plan.source_topic.as_str().into(),
         source_topic_id: plan.source_topic_id,

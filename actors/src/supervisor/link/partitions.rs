@@ -59,6 +59,8 @@ impl LinkSupervisorState {
             awaits_trim: false,
             fill: None,
             identity: None,
+            backlog_end: None,
+            is_in_backlog: false,
             needs_fill_method: false,
             mirrored: None,
             divergence: mirror.partitions.get(*partition as usize).and_then(|p| p.divergence),

@@ -111,9 +111,7 @@ impl LinkContext {
 
     /// Returns the task that seals consistent cuts. It starts when the link first needs it.
     pub(super) fn cuts(&self, pipeline: Arc<Pipeline>) -> TaskSpec {
-        self.internal(cuts::TASK, move |Self { link, catalog, registry, .. }| {
-            CutTask { link, catalog, pipeline: pipeline.clone(), registry }.run()
-        })
+        self.internal(cuts::TASK, move |link| CutTask { link, pipeline: pipeline.clone() }.run())
     }
 
     /// Returns the task that copies schemas. It starts when the link first needs it.

@@ -29,7 +29,7 @@ mod findings;
 pub mod history;
 mod late_starts;
 mod obsolete;
-mod ordered;
+pub(crate) mod ordered;
 pub(crate) mod requests;
 pub mod rescued;
 pub mod rounds;

@@ -96,7 +96,7 @@ async fn a_reversal_ends_whenever_either_side_deletes_a_topic() {
 async fn a_failover_lands_on_its_cut_and_stops_the_copy_for_good() {
     let world = protected(4).await;
     world.east.with(|state| state.keep_coordinator_logs());
-    set(&world, Link::CONSISTENCY_KEY, Link::TRANSACTIONAL);
+    crate::cuts::stage_all(&world.consensus);
     world.wait_until("the link has a cut", || world.link().has_consistent_cut()).await;
     delete(&world.east, 0);
     world.append(&world.east, &topic(1));

@@ -79,6 +79,7 @@ async fn a_spanning_pattern_is_named_and_its_changes_lower_the_protection() {
     let (source, _) = client_configs(&catalog, &world.link()).expect("valid");
     let source = Client::for_cluster(source, world.dial(), world.link().source_cluster_id.clone());
     let found = shared(&source, &catalog, &world.link(), &first_two()).await;
+    let found = found.listed;
     assert_eq!(found.groups, [GROUP, "group-2"], "{found:?}");
     assert!(matches!(&found.grants[..], [only] if only.contains("User:audit")), "{found:?}");
 

@@ -139,7 +139,7 @@ pub fn placeholders(input: AccessInput<'_>, destination: &Authorizer<'_>) -> Vec
     if !destination.rules.may_be_open() || !input.facts.has_all_acls || settings.accepts_everybody() {
         return Vec::new();
     }
-    let mut open = Vec::from_iter(input.link.is_transactional().then(staging::topics));
+    let mut open = Vec::from_iter(input.link.expects_staging().then(staging::topics));
     for mirror in input.running_mirrors() {
         let origin = topic(&mirror.source_topic);
         let is_closed = is_public(input.source, &origin) == Some(false);

@@ -168,7 +168,7 @@ fn add_open_topics(found: &mut AccessFindings, input: AccessInput<'_>, destinati
     for mirror in input.running_mirrors() {
         // A former source topic has kept the readers that it always had.
         let own = mirror.former_source.is_none().then(|| topic(&mirror.name));
-        let copies = own.into_iter().chain(input.link.is_transactional().then(staging::topics));
+        let copies = own.into_iter().chain(input.link.expects_staging().then(staging::topics));
         let open = copies.filter(|copy| !destination.has_acl(copy));
         match is_public(input.source, &topic(&mirror.source_topic)) {
             Some(true) => {}
@@ -239,7 +239,7 @@ fn admitted_readers(input: AccessInput<'_>, destination: &Authorizer<'_>, plan: 
         });
         let (reader, resource) = in_mirror.or_else(|| {
             let reader = Requester::of(grant);
-            let reads_staging = input.link.is_transactional()
+            let reads_staging = input.link.expects_staging()
                 && pattern.covers(&staging::topics())
                 && destination.allows(reader, Read, &staging::topics()) == Some(true);
             let is_exposed =

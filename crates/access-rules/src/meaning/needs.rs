@@ -70,7 +70,7 @@ impl Needs {
             let mirrors = user.mirrors.values();
             if user.destination_cluster_id == link.destination_cluster_id {
                 needs.topics.extend(mirrors.map(|mirror| topic(&mirror.name)));
-                needs.patterns.extend(user.is_transactional().then(staging::topics));
+                needs.patterns.extend(user.expects_staging().then(staging::topics));
                 needs.add_selections(user, user.prefix(), Link::group_prefix(&user.configs));
             } else if user.source_cluster_id == link.destination_cluster_id {
                 needs.topics.extend(mirrors.map(|mirror| topic(&mirror.source_topic)));

@@ -93,16 +93,21 @@ fn known_state(mirror: &MirrorTopic) -> Option<Finding> {
         return Some(stateful("a Kafka Streams application that keeps its state here", is_ordered));
     }
     // A Connect source keeps its positions in a topic, which waits for no other.
-    (name.contains("offset") && (name.contains("connect") || mirror.is_compact_only()))
+    may_hold_connect_offsets(mirror)
         .then(|| stateful("a Kafka Connect source that keeps its state here", false))
+}
+
+pub fn may_hold_connect_offsets(mirror: &MirrorTopic) -> bool {
+    mirror.source_topic.contains("offset")
+        && (mirror.source_topic.contains("connect") || mirror.is_compact_only())
 }
 
 fn stateful(application: &str, is_ordered: bool) -> Finding {
     let (verb, cause) = match is_ordered {
         true => (
             "repeat",
-            "its offsets are older than its state, even with exactly-once processing; it can also skip work in some \
-             cases that are not detected",
+            "its offsets are older than its state, unless a consistent cut has its transactions; it can also skip work in \
+             some cases that are not detected",
         ),
         false => ("skip and repeat", "its topics and offsets stop at different moments"),
     };

@@ -42,7 +42,8 @@ use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 pub use codes::problems::Effect;
 
-pub use self::cut::{RESTART_ADVICE, lands_on_cut};
+pub use self::applications::may_hold_connect_offsets;
+pub use self::cut::{RESTART_ADVICE, lands_on_cut, split_warning};
 pub use self::finding::Finding;
 pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
 pub use self::report::{Report, of_link_stop, of_stopped, of_stopped_in};
@@ -135,14 +136,17 @@ impl Assessment {
         self
     }
 
-    fn with_cut(mut self, cut: Option<Cut>) -> Self {
+    /// Without a `link`, all assessed mirrors belong to the cut.
+    fn with_cut(mut self, cut: Option<Cut>, link: Option<&Link>) -> Self {
         self.cut = cut;
-        if self.is_consistent() {
-            self.findings.retain(|finding| !cut::rules_out(finding));
-            self.offsets_age_ms = None;
-        } else {
+        if !self.is_consistent() {
             self.findings
                 .extend(self.describe_cut().map(|detail| Finding::new(ProblemKind::NotConsistent, detail)));
+        } else if let Some(link) = link.filter(|link| !cut::covers_all(link)) {
+            self.findings.retain(|finding| !cut::covers_state(link, finding));
+        } else {
+            self.findings.retain(|finding| !cut::rules_out(finding));
+            self.offsets_age_ms = None;
         }
         self
     }

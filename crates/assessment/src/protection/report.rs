@@ -60,7 +60,8 @@ impl<'a> Facts<'a> {
             let mut added = checks::of_request(self, mirrors, kind);
             let has_known_state = assessed.has(RiskKind::StatefulApplication);
             added.retain(|finding| !has_known_state || finding.kind != ProblemKind::PossibleApplicationState);
-            added.retain(|finding| !assessed.is_consistent() || !cut::rules_out(finding));
+            let is_covered = assessed.is_consistent() && cut::covers_all(self.link);
+            added.retain(|finding| !is_covered || !cut::rules_out(finding));
             assessed.findings.extend(added);
         }
         assessed
@@ -73,7 +74,7 @@ impl<'a> Report<'a> {
         self.of_stopped(mirror).unwrap_or_else(|| {
             let mut assessed = self.of_running(mirror, mirror.is_landing());
             self.add_upstream_of_mirror(&mut assessed, mirror);
-            self.with_cut_of_link(assessed).with_causes(self.facts.link)
+            self.with_cut_of_link(assessed, mirror).with_causes(self.facts.link)
         })
     }
 
@@ -83,7 +84,8 @@ impl<'a> Report<'a> {
             let mut assessed = self.of_running(mirror, lands);
             self.add_upstream_of_mirror(&mut assessed, mirror);
             assessed.schemas = self.facts.schema_row(1);
-            assessed.with_cut(cut).with_causes(self.facts.link)
+            let needs_cut = self.facts.link.needs_cut(mirror);
+            assessed.with_cut(cut.filter(|_| needs_cut), None).with_causes(self.facts.link)
         })
     }
 
@@ -142,13 +144,16 @@ impl<'a> Report<'a> {
     }
 
     /// Applies the verdict on the link's cut to a mirror. Only the link shows the cut, because no mirror lands on it alone.
-    pub(super) fn with_cut_of_link(&self, assessed: Assessment) -> Assessment {
+    pub(super) fn with_cut_of_link(&self, assessed: Assessment, mirror: &MirrorTopic) -> Assessment {
         let link = self.facts.link;
+        if !link.needs_cut(mirror) {
+            return assessed;
+        }
         let cut = self.checked.cut.get_or_init(|| {
             let findings = Vec::from_iter(self.on_link(true).cloned());
-            cut::of_link(self.facts, &findings, link.is_transactional()).filter(|_| !link.is_taken())
+            cut::of_link(self.facts, &findings, true).filter(|_| !link.is_taken())
         });
-        Assessment { cut: None, ..assessed.with_cut(cut.clone()) }
+        Assessment { cut: None, ..assessed.with_cut(cut.clone(), None) }
     }
 
     fn of_selection(&self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
@@ -193,9 +198,10 @@ impl<'a> Report<'a> {
             };
         }
         assessed.schemas = facts.schema_row(usize::MAX);
-        let has_verdict = is_failover && !matches!(assessed.scope, Scope::Standby(_));
+        let concerns_cut = is_whole_link || mirrors.iter().any(|mirror| link.needs_cut(mirror));
+        let has_verdict = is_failover && concerns_cut && !matches!(assessed.scope, Scope::Standby(_));
         let cut = if has_verdict { cut::of_link(facts, &assessed.findings, lands) } else { None };
-        assessed.with_cut(cut).with_causes(link)
+        assessed.with_cut(cut, Some(link)).with_causes(link)
     }
 
     /// Adds the loss, the own findings and the evidence of running mirrors to the `findings` of their link.
@@ -254,7 +260,7 @@ fn without_own_topic(mut finding: Finding) -> Finding {
 pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
     let findings = mirror::of_stopped(mirror, completed_stop(mirror)?);
     let assessed = Assessment::of_topic(loss::of_stopped(mirror), findings, Scope::StoppedMirror);
-    Some(assessed.with_cut(cut::of_stopped(mirror, None)))
+    Some(assessed.with_cut(cut::of_stopped(mirror, None), None))
 }
 
 /// Works like [`of_stopped`]. The result is not consistent if another topic of the link lacks something.
@@ -265,7 +271,7 @@ pub fn of_stopped_in(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Op
     let found = checks::of_result(facts, Outcome { stopped: &[mirror], operation: None });
     let findings = found.into_iter().map(without_own_topic).collect();
     let assessed = Assessment::of_topic(loss::of_stopped(mirror), findings, Scope::StoppedMirror);
-    Some(assessed.with_cut(cut::of_stopped(mirror, Some(link))))
+    Some(assessed.with_cut(cut::of_stopped(mirror, Some(link)), None))
 }
 
 /// Assesses what the stop of a whole link has left. `is_partial` is true if more than these mirrors may be affected.
@@ -292,5 +298,5 @@ pub fn of_link_stop(
     let schemas = facts.schema_row(usize::MAX);
     let scope = Scope::StoppedLink;
     Assessment { loss, findings, schemas, cut: None, aspects: None, offsets_age_ms: None, scope }
-        .with_cut(cut)
+        .with_cut(cut, Some(facts.link))
 }

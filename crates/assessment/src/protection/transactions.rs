@@ -33,7 +33,7 @@ struct Lags {
 
 fn lags(Facts { link, snapshot, .. }: Facts<'_>, mirror: &MirrorTopic) -> Lags {
     let mut lags = Lags::default();
-    if !link.is_mirroring(mirror) || !(link.is_transactional() || link.orders_offsets()) {
+    if !link.is_mirroring(mirror) || !(link.stages(mirror) || link.orders_offsets()) {
         return lags;
     }
     for (node, report) in snapshot.mirrors.get(&link.key(&mirror.name)).into_iter().flatten() {

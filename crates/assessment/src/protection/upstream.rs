@@ -39,7 +39,7 @@ impl Report<'_> {
             self.facts.add_hop(
                 assessed,
                 hop.link,
-                report.with_cut_of_link(report.of_running(hop.mirror, false)),
+                report.with_cut_of_link(report.of_running(hop.mirror, false), hop.mirror),
             );
         }
     }

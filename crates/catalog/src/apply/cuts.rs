@@ -8,6 +8,7 @@ use super::events::Cause;
 use crate::cuts::{CutStep, Hold, MirrorCut, Seal, Verdict};
 use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, ProducerIdentity};
 use crate::ordering::{Membership, MembershipUpdate};
+use crate::transactions::Transactions;
 use crate::{Action, CommandError, Outcome};
 
 impl Catalog {
@@ -41,13 +42,38 @@ impl Catalog {
                 }
             }
             CutStep::Release { topics, reason } => {
-                link.held_mut().filter(|mirror| topics.contains(&mirror.name)).for_each(MirrorTopic::release);
+                for mirror in link.held_mut().filter(|mirror| topics.contains(&mirror.name)) {
+                    mirror.release();
+                    mirror.end_wait();
+                }
                 link.cuts.obstacle = Some(reason);
                 link.end_term();
             }
             CutStep::Forget(topics) => link.cuts.staging_topics.retain(|topic| !topics.contains(topic)),
             CutStep::Obstacle(reason) => link.cuts.obstacle = Some(reason),
+            CutStep::Enlist(topics) => {
+                topics.iter().for_each(|topic| _ = link.record_transactions(topic));
+                link.end_term();
+            }
+            CutStep::Admit(reason) => {
+                let waiting = link.mirrors.values_mut().filter(|mirror| mirror.awaits_hold());
+                waiting.for_each(|mirror| Arc::make_mut(mirror).end_wait());
+                link.cuts.obstacle = Some(reason);
+            }
+            CutStep::Unchecked(topic) => link.transactions.unchecked = topic,
+            CutStep::Join(companions) => link.transactions.companions = companions,
         }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn record_transactions(&mut self, key: &MirrorKey, producer: ProducerIdentity) -> ApplyResult {
+        self.mirror_with_producer(key, producer)?;
+        let link = self.link_mut(&key.link)?;
+        if !link.record_transactions(&key.topic) {
+            return Ok(Outcome::Unchanged);
+        }
+        // The term may have relied on this mirror to have no transactions.
+        link.end_term();
         Ok(Outcome::Done)
     }
 
@@ -55,7 +81,7 @@ impl Catalog {
     pub(super) fn land_on_cut(&mut self, id: &LinkId, cause: &Cause) -> ApplyResult {
         let defect = self.defect_of(id);
         let link = self.link_mut(id)?;
-        if !link.is_transactional() || link.is_landing() {
+        if !link.uses_cut() || link.is_landing() {
             return Ok(Outcome::Unchanged);
         }
         link.end_term();
@@ -65,8 +91,8 @@ impl Catalog {
         if link.has_cut() {
             // The cut's offsets do not wait for a mirror outside it.
             let outside = link
-                .mirrors
-                .values()
+                .staged_mirrors()
+                .filter(|mirror| link.needs_cut(mirror))
                 .filter(|mirror| mirror.cut.sealed.is_none() && mirror.ordering.holds_offsets());
             link.update_memberships(
                 outside.map(|mirror| MembershipUpdate::of(mirror, Membership::Outside)).collect(),
@@ -82,7 +108,8 @@ impl Catalog {
                     mirror.cut = old.cut.clone();
                     mirror.cut_outcomes = old.cut_outcomes.clone();
                 }
-                _ => mirror.cut.verdict = defect.clone().map(Verdict::Inconsistent),
+                _ if before.needs_cut(old) => mirror.cut.verdict = defect.clone().map(Verdict::Inconsistent),
+                _ => {}
             }
         }
         Ok(Outcome::Done)
@@ -149,7 +176,9 @@ impl Link {
             if let Some(mirror) =
                 self.mirrors.get_mut(&topic).filter(|mirror| mirror.cut.staging_topic.is_some())
             {
-                Arc::make_mut(mirror).cut.sealed = Some(sealed);
+                let mirror = Arc::make_mut(mirror);
+                mirror.cut.sealed = Some(sealed);
+                mirror.end_wait();
             }
         }
         let cuts = &mut self.cuts;
@@ -167,7 +196,11 @@ impl Link {
             mirror.cut.verdict = Some(verdict.clone());
             mirror.stop.iter_mut().for_each(|stop| stop.fenced_at_ms = Some(at_ms));
         }
-        (self.cuts.obstacle, self.cuts.uncovered) = Default::default();
+        self.forget_defects();
+    }
+
+    fn forget_defects(&mut self) {
+        (self.cuts.obstacle, self.cuts.uncovered, self.transactions.unchecked) = Default::default();
     }
 
     /// Withdraws the verdict of all mirrors that landed with this one, if its fence has found another end.
@@ -188,9 +221,15 @@ impl Link {
         }
     }
 
+    pub(super) fn before_removal(&mut self, topic: &str) {
+        if !self.tracks_transactions() || self.mirrors.get(topic).is_some_and(|mirror| self.stages(mirror)) {
+            self.change_scope();
+        }
+    }
+
     /// Only a new term can tell whether transactions involve a topic or a group that the link has dropped.
-    pub(super) fn change_scope(&mut self) {
-        if self.is_transactional() {
+    fn change_scope(&mut self) {
+        if self.uses_cut() {
             self.cuts.has_outdated_scope = true;
             self.end_term();
         }
@@ -207,7 +246,7 @@ impl Link {
                 self.end_landing(&Verdict::Inconsistent(reason.into()), at_ms);
             }
             self.held_mut().for_each(MirrorTopic::release);
-            (self.cuts.obstacle, self.cuts.uncovered) = Default::default();
+            self.forget_defects();
             self.end_term();
         } else if [Self::OFFSET_SYNC_KEY, Self::GROUP_FILTERS_KEY]
             .iter()
@@ -219,6 +258,12 @@ impl Link {
 }
 
 impl MirrorTopic {
+    fn end_wait(&mut self) {
+        if self.transactions == Transactions::Awaited {
+            self.transactions = Transactions::Copied;
+        }
+    }
+
     /// Takes the mirror out of its link's cut.
     pub(super) fn release(&mut self) {
         self.cut = MirrorCut::default();

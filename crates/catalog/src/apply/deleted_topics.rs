@@ -140,7 +140,7 @@ impl Catalog {
         self.restored_offsets.remove(key);
         self.forget_unfinished(key);
         let link = self.link_mut(&key.link)?;
-        link.change_scope();
+        link.before_removal(&key.topic);
         if let Some(copy) = link.mirrors.remove(&key.topic).filter(|mirror| mirror.source_deletion.is_some())
         {
             keep_copy(link, copy);

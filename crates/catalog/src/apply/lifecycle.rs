@@ -216,8 +216,8 @@ impl Catalog {
         self.spare_topics(key, &[Side::Source, Side::Destination]);
         self.pass_on_departure(key);
         let link = self.link_mut(&key.link)?;
+        link.before_removal(&key.topic);
         link.mirrors.remove(&key.topic);
-        link.change_scope();
         self.restored_offsets.remove(key);
         self.forget_unfinished(key);
         self.remember_former_mirror(key);
@@ -283,7 +283,8 @@ impl Catalog {
 
     pub(super) fn fail_over(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
         self.reinstate(key)?;
-        let is_transactional = self.links.get(&key.link).is_some_and(|link| link.is_transactional());
+        let found = self.links.get(&key.link).zip(self.mirror(key));
+        let needs_cut = found.is_some_and(|(link, mirror)| link.needs_cut(mirror));
         let mirror = self.mirror_mut(key)?;
         if mirror.status == MirrorStatus::Stopped || mirror.is_fenced() || mirror.is_landing() {
             return Ok(Outcome::Unchanged);
@@ -299,7 +300,7 @@ impl Catalog {
             None => mirror.begin_stop(StopKind::FailOver, at_ms),
         }
         mirror.release();
-        let needs_cut = is_transactional && mirror.source_deletion.is_none();
+        let needs_cut = needs_cut && mirror.source_deletion.is_none();
         mirror.cut.verdict = needs_cut.then(|| Verdict::Inconsistent(PARTIAL_FAILOVER.into()));
         Ok(Outcome::Done)
     }

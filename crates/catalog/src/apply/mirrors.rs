@@ -7,6 +7,7 @@ use super::{ApplyResult, PARTITIONS_MAX};
 use crate::Feature;
 use crate::command::{CommandError, NewMirror, Outcome};
 use crate::model::{Catalog, Link, MirrorKey, MirrorPartition, MirrorStatus, MirrorTopic, TopicId};
+use crate::transactions::Transactions;
 
 impl Catalog {
     /// `replaces` is true if the caller removes the link's mirror of that name first.
@@ -54,6 +55,11 @@ impl Catalog {
         let topic = new.mirror.topic.clone();
         let is_ordered = self.links.get(&new.mirror.link).is_some_and(|link| link.orders_offsets());
         let may_wait = self.links.get(&new.mirror.link).is_some_and(|link| link.is_preparing);
+        // The applications of a stopped mirror go on with their transactions there.
+        let has_transactions = self.links.get(&new.mirror.link).is_some_and(|link| {
+            let mut earlier = self.routes().mirrors_at(&link.source_cluster_id, &new.source_topic);
+            earlier.any(|hop| hop.mirror.is_fenced() && hop.mirror.transactions != Transactions::Unseen)
+        });
         let mirror = MirrorTopic {
             name: topic.clone(),
             source_topic: new.source_topic,
@@ -92,8 +98,13 @@ impl Catalog {
             hiding: None,
             source_epochs: Arc::default(),
             delayed: Arc::default(),
+            transactions: Transactions::Unseen,
         };
-        self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
+        let link = self.link_mut(&new.mirror.link)?;
+        link.mirrors.insert(topic.clone(), Arc::new(mirror));
+        if has_transactions {
+            link.record_transactions(&topic);
+        }
         self.forget_stopped(&new.mirror);
         self.forget_own_topic(&new.mirror);
         self.forget_unfinished_of_topic(&new.mirror);

@@ -308,6 +308,7 @@ impl Catalog {
             Action::RecordJumps { link, jumps } => self.record_jumps(&link, jumps, at_ms),
             Action::RequestRescue { link, command } => self.request_rescue(&link, command, cause),
             Action::AdvanceRescue { link, number, step } => self.advance_rescue(&link, number, step, at_ms),
+            Action::RecordTransactions { mirror, producer } => self.record_transactions(&mirror, producer),
             Action::KeepUsers { link, users } => Ok(self.link_mut(&link)?.keep_users(users)),
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::AdvanceDeletion { mirror, source_topic_id, producer, step } => {

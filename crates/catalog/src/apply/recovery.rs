@@ -156,7 +156,8 @@ fn for_new_fleet(mut link: Link) -> Link {
     link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
     link.configs.insert(Link::RECOVERY_RECORD_KEY.into(), "true".into());
     link.cuts.term += u64::from(COUNTER_MARGIN);
-    if link.is_transactional() {
+    link.transactions.unchecked = None;
+    if link.uses_cut() {
         link.cuts.obstacle = Some("it was rebuilt from its recovery record".into());
     }
     for mirror in link.mirrors.values_mut().chain(link.kept_copies.values_mut()) {

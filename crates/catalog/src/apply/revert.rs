@@ -12,6 +12,7 @@ use crate::failback::{Failback, FailbackMode, FormerSource};
 use crate::link_operation::{LinkOperation, OperationKind, OperationTopic, TopicFailback, TopicState};
 use crate::model::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use crate::risks::RiskKind;
+use crate::transactions::Transactions;
 
 impl Catalog {
     /// Checks that a mirror may follow its source again.
@@ -108,6 +109,9 @@ impl Catalog {
                 indexes.filter_map(|index| Some((index, stopped.first_held(index)?))).collect();
         }
         mirror.is_reverting = true;
+        if stopped.transactions != Transactions::Unseen {
+            mirror.transactions = Transactions::Copied;
+        }
         Ok(Outcome::Done)
     }
 

@@ -30,7 +30,7 @@ impl Catalog {
         if link.has_wave(kind, back.is_some(), topics) {
             return Ok(Outcome::Unchanged);
         }
-        link.check_allows_waves()?;
+        link.check_wave(topics)?;
         self.check_operation_start(link, kind)?;
         if topics.is_empty() {
             return Err(CommandError::Illegal("a wave needs at least one mirror".into()));

@@ -721,6 +721,11 @@ pub enum Action {
         number: u64,
         step: crate::rescue::RescueStep,
     },
+    /// Records that a partition has met a transaction. It must not append one before.
+    RecordTransactions {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+    },
 }
 
 impl Action {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Action, CommandError};
 use crate::audit::Change;
+use crate::cuts::CutStep;
 use crate::delay::DELAYED;
 use crate::recovery::LinkRecord;
 use crate::upgrade::OLDEST_PEER_LEVEL;
@@ -36,6 +37,11 @@ impl Action {
             | Self::RecordJumps { .. }
             | Self::RequestRescue { .. }
             | Self::AdvanceRescue { .. }
+            | Self::RecordTransactions { .. }
+            | Self::AdvanceCuts {
+                step: CutStep::Enlist(_) | CutStep::Admit(_) | CutStep::Unchecked(_) | CutStep::Join(_),
+                ..
+            }
             | Self::RecordChange(Change::RecordsReplayed { .. }) => Feature::SafeDefaults.level(),
             Self::RequestOperation { request, .. } if request.needs_safe_defaults() => {
                 Feature::SafeDefaults.level()

@@ -172,6 +172,13 @@ pub enum CutStep {
         /// The wait that has made the cut old before it was sealed.
         obstacle: Option<Arc<str>>,
     },
+    /// Records that transactions use the source topics of these mirrors, and ends the term.
+    Enlist(Vec<Arc<str>>),
+    /// Lets the mirrors that wait for their first cut copy transactions without one, for this reason.
+    Admit(Arc<str>),
+    /// Sets [`LinkTransactions::unchecked`](crate::transactions::LinkTransactions::unchecked).
+    Unchecked(Option<Arc<str>>),
+    Join(crate::transactions::Companions),
 }
 
 impl MirrorTopic {
@@ -217,24 +224,27 @@ impl Link {
     }
 
     pub fn is_landing(&self) -> bool {
-        self.is_transactional() && self.held_mirrors().any(|mirror| mirror.is_landing())
+        self.held_mirrors().any(|mirror| mirror.is_landing())
     }
 
     pub fn held_mirrors(&self) -> impl Iterator<Item = &Arc<MirrorTopic>> {
-        self.mirrors.values().filter(|mirror| mirror.cut.staging_topic.is_some())
+        self.staged_mirrors().filter(|mirror| mirror.cut.staging_topic.is_some())
     }
 
     /// Returns true if a failover of all mirrors would land at least some of them on a cut.
     pub fn has_cut(&self) -> bool {
-        self.is_transactional() && self.held_mirrors().any(|mirror| mirror.cut.sealed.is_some())
+        self.held_mirrors().any(|mirror| mirror.cut.sealed.is_some())
     }
 
-    /// Returns true if a failover of all mirrors would be consistent. Otherwise [`Catalog::cut_defect`] has the reason.
+    /// Returns true if a failover of all mirrors would land on a consistent cut.
     pub fn has_consistent_cut(&self) -> bool {
-        self.cuts.uncovered.topics.is_empty() && self.first_defect(None, true).is_none()
+        self.has_cut() && self.cuts.uncovered.topics.is_empty() && self.first_defect(None, true).is_none()
     }
 
     fn first_defect(&self, uncovered_topics: Option<String>, knows_joins: bool) -> Option<String> {
+        if !self.depends_on_cut() {
+            return None;
+        }
         if !self.has_cut() {
             let cause = self.cuts.obstacle.as_deref().unwrap_or("its mirrors have not caught up yet");
             return Some(format!("the link has no cut: {cause}"));
@@ -246,11 +256,26 @@ impl Link {
             .cuts
             .has_outdated_scope
             .then(|| "the link's mirrors or groups have changed since its cut".to_owned());
-        self.mirrors_with_source()
+        let mut needed = self.mirrors_with_source().filter(|mirror| self.needs_cut(mirror));
+        needed
             .find_map(|mirror| mirror_defect(mirror, knows_joins))
             .or(uncovered_topics)
             .or(group)
             .or(outdated)
+            .or_else(|| self.unstaged_defect())
+    }
+
+    /// Names an unstaged mirror for which the cut has not waited.
+    fn unstaged_defect(&self) -> Option<String> {
+        let is_behind = |mirror: &&Arc<MirrorTopic>| {
+            let is_halted = mirror.status == MirrorStatus::Paused || mirror.first_failure().is_some();
+            (is_halted || mirror.ordering.withdraws_promise()) && !mirror.is_fenced() && !self.stages(mirror)
+        };
+        let behind = self.mirrors_with_source().find(is_behind).map(|mirror| &mirror.name);
+        let topic = behind.or(self.transactions.unchecked.as_ref())?;
+        Some(format!(
+            "mirror topic '{topic}' has not caught up, and may lack records on which transactions depend"
+        ))
     }
 }
 

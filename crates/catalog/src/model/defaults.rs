@@ -52,7 +52,7 @@ const TABLE: &[Row] = &[
         would_surprise: |link| is_enabled(&link.configs, Link::OFFSET_SYNC_KEY),
     },
     for_all(Link::OFFSET_POLICY_KEY, "keep-destination"),
-    for_all(Link::CONSISTENCY_KEY, Link::ORDERED),
+    for_all(Link::CONSISTENCY_KEY, Link::TRANSACTIONAL),
     for_all(Link::REPLICAS_KEY, "source"),
     Row { key: Link::TOPIC_CONFIGS_KEY, value: SYNCED_CONFIGS, would_surprise: |_| true },
     // It sends tombstones and hides topics, and a change of the key restarts every partition.
@@ -67,6 +67,14 @@ pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 pub fn of(key: &str) -> Option<&'static str> {
     all().find_map(|(name, value)| (name == key).then_some(value))
+}
+
+/// A stored link gets this value in place of the table's, because staging topics take space and need grants.
+const FOR_STORED_LINKS: (&str, &str) = (Link::CONSISTENCY_KEY, Link::ORDERED);
+
+/// Returns true if a link can have this value without anybody having set it.
+pub(crate) fn is_default(key: &str, value: &str) -> bool {
+    of(key) == Some(value) || (key, value) == FOR_STORED_LINKS
 }
 
 /// Adds the defaults that `wanted` selects and `configs` lack, and returns their keys.
@@ -105,6 +113,9 @@ impl Link {
     pub fn with_own_configs(&self, mut configs: Configs) -> Self {
         let defaulted =
             self.defaulted.as_ref().map(|_| fill(&mut configs, |row| self.configs.contains_key(row.key)));
+        for key in defaulted.iter().flatten().filter(|key| self.is_defaulted(key)) {
+            configs.extend(self.configs.get(key).map(|value| (key.clone(), value.clone())));
+        }
         let readers = configs.get(Self::ACCEPTED_READERS_KEY);
         let names_readers = defaulted.is_some()
             && readers.is_some()
@@ -125,8 +136,11 @@ impl Link {
     /// Gives a link from before the table those defaults that it can have without a surprise.
     pub(crate) fn adopt_defaults(&mut self) {
         if self.defaulted.is_none() {
+            self.keep_staging_all();
             let mut configs = self.configs.clone();
             self.defaulted = Some(fill(&mut configs, |row| !(row.would_surprise)(self)));
+            let (key, value) = FOR_STORED_LINKS;
+            configs.extend(self.is_defaulted(key).then(|| (key.to_owned(), value.to_owned())));
             self.prepare_ordering(&configs);
             self.configs = configs;
         }

@@ -66,6 +66,7 @@ pub struct Link {
     pub rescues: Option<LinkId>,
     /// The opposite link's mirrors that a carried group waits for. A group without an entry waits for all of them.
     pub awaited_topics: crate::link_operation::AwaitedTopics,
+    pub transactions: crate::transactions::LinkTransactions,
 }
 
 impl Link {

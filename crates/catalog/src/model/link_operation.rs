@@ -391,22 +391,6 @@ impl Link {
         self.operations.latest.as_ref().filter(|latest| latest.is_wave)
     }
 
-    /// # Errors
-    /// Returns the reason why the link can be promoted only as a whole.
-    pub fn check_allows_waves(&self) -> Result<(), CommandError> {
-        if !self.is_transactional() {
-            return Ok(());
-        }
-        Err(CommandError::Illegal(format!(
-            "link '{}' has {}={}, and a wave would split its transactions between two clusters; promote the \
-             whole link, or first set that key to {}",
-            self.name,
-            Self::CONSISTENCY_KEY,
-            Self::TRANSACTIONAL,
-            Self::ORDERED
-        )))
-    }
-
     /// Works like [`Self::has_operation`] for a wave of exactly these topics.
     pub fn has_wave(&self, kind: OperationKind, reverses: bool, topics: &BTreeSet<Arc<str>>) -> bool {
         let Some(latest) = self.latest_wave() else { return false };

@@ -124,6 +124,7 @@ pub struct MirrorTopic {
     /// The highest known leader epoch of each source partition, from which `return_block` starts.
     pub source_epochs: Arc<[i32]>,
     pub delayed: Arc<crate::delay::Delayed>,
+    pub transactions: crate::transactions::Transactions,
 }
 
 impl MirrorTopic {

@@ -21,6 +21,7 @@
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
 //! - [`access`]: the users whom a destination would refuse, or allows to write to a mirror.
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
+//! - [`transactions`]: which mirrors have transactions, and so belong into a cut.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`own_readers`]: the groups that read mirrors and belong to the destination.
 //! - [`abandoned`]: the times since which a source has lacked synced offsets.
@@ -86,6 +87,7 @@ pub mod share_groups;
 pub mod stop;
 pub mod stop_offsets;
 pub mod topic_checks;
+pub mod transactions;
 pub mod unfinished;
 pub mod upgrade;
 pub mod whereabouts;

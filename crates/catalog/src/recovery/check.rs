@@ -45,9 +45,8 @@ pub(super) fn newer_fields(link: &Link) -> Result<(), String> {
     {
         return Err("its relation to another link is not valid".into());
     }
-    let is_default = |key: &String| {
-        defaults::of(key).is_some_and(|value| link.configs.get(key).is_some_and(|found| found == value))
-    };
+    let is_default =
+        |key: &String| link.configs.get(key).is_some_and(|value| defaults::is_default(key, value));
     if !link.defaulted.iter().flatten().all(is_default) {
         return Err("it lists a config as a default that is none".into());
     }

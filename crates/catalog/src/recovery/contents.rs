@@ -9,6 +9,7 @@ use crate::link_operation::{Operations, Phase};
 use crate::revocations::Revocations;
 use crate::risks::RiskKind;
 use crate::schemas::SchemaSync;
+use crate::transactions::Transactions;
 use crate::unfinished::UnfinishedStops;
 use crate::write_blocks::{BlockState, WriteBlock};
 use crate::writers::{FenceDecision, FenceReason, Writers};
@@ -161,6 +162,10 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
         deletion.is_deleting = false;
     }
     keep_only_a_final_stop(&mut mirror);
+    // The wait may have ended since the record was written.
+    if mirror.transactions == Transactions::Awaited {
+        mirror.transactions = Transactions::Copied;
+    }
     // A revision orders the commands of one fleet. Another fleet needs to know only whether there was any.
     if mirror.facts.revision > 1 {
         Arc::make_mut(&mut mirror.facts).revision = 1;

@@ -22,6 +22,7 @@ pub(super) fn select(link: &mut Link) {
     link.revocations = Default::default();
     link.kept_users = None;
     link.guests = Default::default();
+    link.transactions = Default::default();
     (link.rescue, link.rescues) = (None, None);
     link.access = Default::default();
     link.share_groups = Default::default();
@@ -32,6 +33,7 @@ pub(super) fn select(link: &mut Link) {
         mirror.kept_starts = Default::default();
         mirror.history_skip = None;
         mirror.delayed = Default::default();
+        mirror.transactions = Default::default();
         mirror.whereabouts = Default::default();
         mirror.risks.retain(|kind, _| is_read(kind));
     }

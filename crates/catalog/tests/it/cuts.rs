@@ -7,6 +7,7 @@ use catalog::cuts::*;
 use catalog::link_operation::OperationRequest;
 use catalog::ordering::{Membership, MembershipUpdate};
 use catalog::stop::StoppedPartition;
+use catalog::transactions::Transactions;
 use catalog::*;
 
 use crate::support::*;
@@ -23,6 +24,10 @@ fn seal(round: u64) -> Seal {
     let sealed = Arc::new(SealedTopic { partitions: vec![partition], ..Default::default() });
     let changed = TOPICS.map(|topic| (topic.into(), sealed.clone())).into();
     Seal { round, as_of_ms: 7, uncovered: Uncovered::default(), changed }
+}
+
+fn met(topic: &str) -> Action {
+    Action::RecordTransactions { mirror: key(topic), producer: PRODUCER }
 }
 
 fn land() -> Action {
@@ -44,23 +49,43 @@ impl Case {
         case.ok(Action::CreateLink(NewLink { configs, ..new_link() }));
         case.ok(case.step(CutStep::Begin));
         for topic in TOPICS {
-            case.ok(Action::CreateMirror(new_mirror(topic, 1)));
-            case.ok(Action::Assign {
-                moves: vec![Move { mirror: key(topic), partition: 0, node: NODE, expected_epoch: None }],
-            });
-            case.ok(Action::MirrorReady {
-                mirror: key(topic),
-                destination_topic_id: TopicId([2; 16]),
-                producer: PRODUCER,
-            });
-            let staging_topic = format!("{STAGING_PREFIX}{topic}").into();
-            let hold = Hold { topic: topic.into(), producer: Some(PRODUCER), partitions: 1, staging_topic };
-            case.ok(case.step(CutStep::Hold(vec![hold])));
+            case.add(topic);
+            if case.link().tracks_transactions() {
+                case.ok(met(topic));
+            }
+            case.hold(topic);
         }
         assert!(!case.link().has_cut());
         case.ok(case.step(CutStep::Seal(seal(1))));
         assert_eq!(case.0.cut_defect(case.link()), None);
         case
+    }
+
+    fn add(&mut self, topic: &str) {
+        self.ok(Action::CreateMirror(new_mirror(topic, 1)));
+        self.ok(Action::Assign {
+            moves: vec![Move { mirror: key(topic), partition: 0, node: NODE, expected_epoch: None }],
+        });
+        self.ok(Action::MirrorReady {
+            mirror: key(topic),
+            destination_topic_id: TopicId([2; 16]),
+            producer: PRODUCER,
+        });
+    }
+
+    fn catch_up(&mut self, topic: &str) {
+        let updates = vec![MembershipUpdate::of(&self.link().mirrors[topic], Membership::Member)];
+        self.ok(Action::UpdateMemberships { link: new_link().id, updates });
+    }
+
+    fn hold(&mut self, topic: &str) {
+        let staging_topic = format!("{STAGING_PREFIX}{topic}").into();
+        let hold = Hold { topic: topic.into(), producer: Some(PRODUCER), partitions: 1, staging_topic };
+        self.ok(self.step(CutStep::Hold(vec![hold])));
+    }
+
+    fn defect(&self) -> String {
+        self.0.cut_defect(self.link()).unwrap_or_default()
     }
 
     fn link(&self) -> &Link {
@@ -171,7 +196,7 @@ fn whatever_is_outside_the_cut_makes_the_failover_inconsistent() {
     for (action, reason) in [
         (Action::PauseMirror { mirror: key("b") }, "'b' is paused"),
         (Action::FailOverMirror { mirror: key("b") }, "'b' has stopped on its own"),
-        (Action::CreateMirror(new_mirror("c", 1)), "'c' has not joined"),
+        (Action::CreateMirror(new_mirror("c", 1)), "'c' has not caught up"),
         (Action::DeleteMirror { mirror: key("b") }, "mirrors or groups have changed"),
         (start.setting(Link::GROUP_FILTERS_KEY, "{}"), "groups have changed"),
         (start.step(CutStep::Seal(Seal { uncovered, ..seal(2) })), "topic 'other'"),
@@ -275,4 +300,55 @@ fn the_outcomes_of_a_seal_last_until_the_landing_has_ended() {
         case.ok(landed(topic, None));
     }
     assert!(case.link().mirrors["a"].cut_outcomes.is_empty());
+}
+
+#[test]
+fn a_mirror_without_transactions_stays_outside_the_cut_and_has_no_verdict() {
+    let mut case = Case::new();
+    case.add("plain");
+    assert!(case.defect().contains("'plain' has not caught up"), "{}", case.defect());
+    case.catch_up("plain");
+    case.ok(case.step(CutStep::Unchecked(Some("plain".into()))));
+    assert!(case.defect().contains("'plain' has not caught up"), "{}", case.defect());
+    case.ok(case.step(CutStep::Unchecked(None)));
+    case.fail_over();
+    let verdicts = ["a", "plain"].map(|topic| case.link().mirrors[topic].cut.verdict.clone());
+    assert_eq!(verdicts, [CONSISTENT, None]);
+    assert_eq!(case.link().mirrors["plain"].ordering.membership, Membership::Member);
+}
+
+#[test]
+fn only_a_mirror_that_has_caught_up_waits_at_its_first_transaction() {
+    for (has_caught_up, expected) in [(true, Transactions::Awaited), (false, Transactions::Copied)] {
+        let mut case = Case::new();
+        case.add("c");
+        if has_caught_up {
+            case.catch_up("c");
+        }
+        let late = case.step(CutStep::Seal(seal(2)));
+        case.ok(met("c"));
+        case.refuses(late);
+        assert_eq!(case.link().mirrors["c"].transactions, expected);
+        assert_eq!(case.defect().contains("'c' has not joined"), !has_caught_up);
+    }
+}
+
+#[test]
+fn a_mirror_that_stops_waiting_without_a_cut_makes_the_failover_inconsistent() {
+    let endings: [fn(&mut Case); 2] = [
+        |case| case.ok(case.step(CutStep::Admit("why".into()))),
+        |case| {
+            case.hold("c");
+            case.ok(case.step(CutStep::Release { topics: vec!["c".into()], reason: "why".into() }));
+        },
+    ];
+    for end_wait in endings {
+        let mut case = Case::new();
+        case.add("c");
+        case.catch_up("c");
+        case.ok(met("c"));
+        end_wait(&mut case);
+        case.fail_over();
+        case.assert_inconsistent("a", "'c' has not joined");
+    }
 }

@@ -139,3 +139,13 @@ fn an_original_does_not_become_the_mirror_of_its_mirror() {
     let refusal = catalog.apply(Command { at_ms: 1, action }).expect_err("a loop");
     assert!(refusal.to_string().starts_with("topic 'orders' cannot become a mirror"), "{refusal}");
 }
+
+#[test]
+fn a_stored_link_stages_exactly_what_it_has_staged_before() {
+    let mut catalog = upgraded(&[]);
+    alter(&mut catalog, &[("metadata.max.age.ms", "1000")]);
+    assert_eq!(link(&catalog).configs[Link::CONSISTENCY_KEY], Link::ORDERED);
+    assert!(link(&created(LEVEL, &[])).is_transactional() && !link(&created(LEVEL, &[])).expects_staging());
+    let catalog = upgraded(&[(Link::CONSISTENCY_KEY, Link::TRANSACTIONAL)]);
+    assert!(link(&catalog).needs_cut(&link(&catalog).mirrors["orders"]));
+}

@@ -490,12 +490,21 @@ fn auto_create_changes_direction_only_with_the_whole_link() {
 }
 
 #[test]
-fn a_transactional_link_refuses_a_wave_by_name() {
+fn a_wave_is_refused_only_if_it_splits_the_topics_of_a_transaction() {
     let mut case = Case::new();
-    let link = std::sync::Arc::make_mut(case.0.links.get_mut(&new_link().id).expect("the link"));
-    link.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
+    for (topic, mirror) in case.link().mirrors.clone() {
+        case.ok(Action::RecordTransactions {
+            mirror: key(&topic),
+            producer: mirror.producer.expect("set up"),
+        });
+    }
+    apply(&mut case.0.clone(), wave("a", CUT_OVER)).expect("the topics have separate transactions");
+    let mut companions = transactions::Companions::default();
+    companions.join(&["a".into(), "b".into()]);
+    let (link, term) = (new_link().id, case.link().cuts.term);
+    case.ok(Action::AdvanceCuts { link, term, step: cuts::CutStep::Join(companions) });
     let refusal = apply(&mut case.0, wave("a", CUT_OVER)).expect_err("refused").to_string();
-    assert!(refusal.contains("failover.consistency=transactional"), "{refusal}");
+    assert!(refusal.contains("belong together: 'a', 'b'"), "{refusal}");
 }
 
 #[test]

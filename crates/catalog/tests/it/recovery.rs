@@ -261,6 +261,8 @@ fn no_failover_claims_the_cut_of_the_lost_fleet() {
     let failover = Action::RequestOperation { link: id(), request: OperationRequest::FailOver };
     for was_landing in [false, true] {
         let mut old = old_fleet(&[(Link::CONSISTENCY_KEY, Link::TRANSACTIONAL)]);
+        let producer = orders_mut(&mut old).producer.expect("set up");
+        apply_ok(&mut old, Action::RecordTransactions { mirror: key("orders"), producer });
         orders_mut(&mut old).cut.staging_topic = Some("staging".into());
         orders_mut(&mut old).cut.sealed = Some(Arc::default());
         if was_landing {

@@ -28,7 +28,10 @@ const TOPIC_EXISTS: &str = "the topic already exists, and apply never takes over
 /// the steps of those topics then repeat it without effect.
 pub fn companions(step: &Step, steps: &[Step], fleet: &State) -> Vec<String> {
     let (Verb::Failover, Object::Mirror(link, own)) = (step.verb, &step.object) else { return Vec::new() };
-    if !fleet.links.get(link).is_some_and(|known| catalog::Link::is_transactional_by(&known.configs)) {
+    let may_have_cut = |configs: &BTreeMap<String, String>| {
+        !configs.contains_key(catalog::Link::CONSISTENCY_KEY) || catalog::Link::is_transactional_by(configs)
+    };
+    if !fleet.links.get(link).is_some_and(|known| may_have_cut(&known.configs)) {
         return Vec::new();
     }
     let companion = |other: &Step| match (other.verb, &other.object) {

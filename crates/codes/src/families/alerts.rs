@@ -33,7 +33,7 @@ pub const ALERTS: Family = Family {
         },
         Code {
             name: "LockstepLinkNotConsistent",
-            meaning: "For 15 minutes, a failover of a transactional link would not have been consistent. The \
+            meaning: "For 15 minutes, a failover of a link with transactions would not have been consistent. The \
                 alert is expected during a first copy.",
             consequence: "A failover can split transactions.",
             fix: "Run 'lockstep link describe LINK' for the cause. 'lockstep doctor --link LINK' checks the \

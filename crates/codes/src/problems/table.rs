@@ -381,11 +381,11 @@ table! {
         "'lockstep link task list LINK' names the mirror that they wait for. Look for its lag, an offline partition \
          or an open transaction at the source. A paused mirror holds no offsets back.";
     NotConsistent(Warning, Incomplete) in NotConsistent:
-        "The link asks for a consistent cut, but a failover would not land on one, or has not.",
+        "The link's topics have transactions, but a failover would not land on a consistent cut, or has not.",
         "Consumers can see a part of a transaction.",
         "Remove the cause while the source responds, and use 'lockstep link failover LINK'. Applications that share \
-         a topic need one link together. After a failover that is not consistent, rebuild the applications' state \
-         from their input, or check their results.";
+         a topic need one link together. To accept split transactions, set failover.consistency=ordered. After a \
+         failover that is not consistent, rebuild the applications' state from their input, or check their results.";
     CutOld(Error, HidesLoss) in CutOld:
         "The link's consistent cut does not advance, or is more than a minute old.",
         "The mirrors do not advance.",

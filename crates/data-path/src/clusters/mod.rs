@@ -17,6 +17,7 @@
 
 pub(crate) mod broker_limits;
 pub mod capabilities;
+pub mod connect_offsets;
 pub mod gap_sample;
 pub mod high_watermarks;
 pub mod kept_copy;

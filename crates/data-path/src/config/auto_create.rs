@@ -82,13 +82,13 @@ pub fn describe_owner(other: &Link, mirror: &MirrorTopic) -> String {
 /// applications, so they must not go to the link that happens to see them first. That holds after the deletion
 /// of a mirror too, which is the first step of its repair.
 fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, Filters)> {
-    if link.is_transactional() {
+    if link.asks_for_cuts() {
         return Vec::new();
     }
     let others = catalog
         .routes()
         .parallel(link)
-        .filter(|other| other.is_transactional() && other.prefix() == link.prefix());
+        .filter(|other| other.asks_for_cuts() && other.prefix() == link.prefix());
     others.filter_map(|other| Some((other, filters_of(other)?))).collect()
 }
 

@@ -23,6 +23,7 @@ use crate::partition::prefix::Feed;
 use crate::partition::resume::task::{self, ResumeTask};
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::staged::StagedFeed;
+use crate::partition::transaction_gate::TransactionGate;
 use crate::partition::{
     cleaning, deleted_keys, error_policy, first_copy, leader, logging, prefix_trim, readers, tasks,
 };
@@ -392,6 +393,10 @@ impl PartitionActorState {
             continuity: resume_point.continuity,
             split_options: resume_point.split_options(),
             tombstone_guard: resume_point.tombstone_guard.clone(),
+            transaction_gate: matches!(feeder, Feeder::Fetcher(_)).then(|| TransactionGate {
+                catalog: self.arguments.catalog.clone(),
+                mirror: self.arguments.mirror.clone(),
+            }),
             gap_dating: GapTimestamps::after(resume_point.newest_ms),
             queue_key: key,
             appender,

@@ -162,9 +162,10 @@ const UNSUPPORTED_COMPRESSION_TYPE: ErrorCode = ErrorCode(76);
 /// Returns the action for a stopped fetch.
 pub fn on_fetch_stop(stop: &FetchStopReason) -> ErrorAction {
     match stop {
-        FetchStopReason::Filled | FetchStopReason::Rerouted | FetchStopReason::MayLackTombstones => {
-            ErrorAction::Proceed
-        }
+        FetchStopReason::Filled
+        | FetchStopReason::AtTransaction
+        | FetchStopReason::Rerouted
+        | FetchStopReason::MayLackTombstones => ErrorAction::Proceed,
         FetchStopReason::PolicyNotRestored => ErrorAction::Park {
             error: MirrorError::AuthorizationError,
             message: format!(

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use catalog::fill::FILL_EPOCHS_MAX;
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Action, Capability, Catalog, Fill, FillIdentity, Link, MirrorError, MirrorKey, MirrorTopic};
 use kafka::api::producers;
@@ -15,6 +16,7 @@ use crate::config::topic::size_limit;
 use crate::partition::arguments::OwnedPartition;
 use crate::partition::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::error_policy::ErrorAction;
+use crate::partition::prefix::Feed;
 use crate::partition::resume_error::{ResumeError, on_error, retry};
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::{cleaning, first_copy, mirror_configs};
@@ -26,6 +28,10 @@ use crate::support::catalog_port::CatalogPort;
 const SIZE_HOLD_WAIT: Duration = Duration::from_secs(15);
 /// The sync records a hold first, and the brokers then need a moment to apply it.
 const SIZE_HOLD_POLL: Duration = Duration::from_millis(250);
+/// A partition with this many offsets to copy fills whole gaps.
+const BACKLOG_OFFSETS_MIN: i64 = 1_000;
+/// The same after its first backlog. Each one costs two entries in the catalog and a resume check.
+const LATER_BACKLOG_OFFSETS_MIN: i64 = 100_000;
 
 /// Returns the fill method for the next run. Except in a first copy, no request is sent until the partition has met a
 /// gap.
@@ -115,6 +121,32 @@ fn refused(resume_point: &ResumePoint, cause: &str) -> ResumeError {
         resume_point.queue_start.position
     );
     ResumeError::Action(ErrorAction::Park { error: MirrorError::GapFillRefused, message })
+}
+
+/// Returns the end of the backlog whose whole gaps the run may fill. That leaves no room for a fence, so the owner first
+/// uses up the next epoch, which keeps every successor from trying one ([`can_fence`]).
+pub async fn backlog_end(
+    catalog: &dyn CatalogPort,
+    context: &ResumeContext,
+    resume_point: &ResumePoint,
+    OwnedPartition { mirror, partition, assignment_epoch }: OwnedPartition<'_>,
+) -> Result<Option<i64>, ResumeError> {
+    let GapFillMethod::Control(own) = resume_point.queue_start.fill_method else { return Ok(None) };
+    if context.identity.is_some() {
+        return Ok(context.backlog_end.filter(|_| context.is_in_backlog));
+    }
+    let offsets_min =
+        if context.backlog_end.is_some() { LATER_BACKLOG_OFFSETS_MIN } else { BACKLOG_OFFSETS_MIN };
+    let (end, identity) =
+        (resume_point.source_high_watermark, FillIdentity { producer_epoch: own.producer_epoch + 1, ..own });
+    let is_backlog =
+        resume_point.feed == Feed::Source && end - resume_point.queue_start.position >= offsets_min;
+    if !is_backlog || identity.producer_epoch >= FILL_EPOCHS_MAX {
+        return Ok(None);
+    }
+    let action = Action::BeginFill { mirror: mirror.clone(), partition, assignment_epoch, identity };
+    catalog.submit_with_retry(action).await.map_err(|error| retry(error.to_string()))?;
+    Ok(Some(end))
 }
 
 /// Returns the ways in which the run may write markers while earlier requests can still arrive.

@@ -30,6 +30,7 @@ mod resume_error;
 mod resume_point;
 mod staged;
 mod tasks;
+pub mod transaction_gate;
 mod trim_age;
 
 pub use actor::PartitionMirror;

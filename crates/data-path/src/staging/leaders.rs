@@ -7,6 +7,7 @@ use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::record::coordinator_logs::is_internal;
 use kafka::{Client, Connection, Error, ErrorCode, Metadata, TopicMetadata};
 
+use super::lasting;
 use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::clusters::partition_leaders::{self, CONCURRENT_REQUESTS_MAX};
 use crate::support::concurrency::try_join_ordered;
@@ -155,7 +156,7 @@ impl Leaders {
 pub fn refusal(side: &str, topic: &str, code: ErrorCode, operation: &str) -> String {
     match code {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-            format!("Lockstep needs {operation} on topic '{topic}' at the {side}")
+            lasting(&format!("Lockstep needs {operation} on topic '{topic}' at the {side}"))
         }
         _ => format!("topic '{topic}' at the {side}: {code}"),
     }

@@ -12,3 +12,14 @@ pub mod reader;
 pub mod tail;
 pub mod topics;
 pub mod writer;
+
+const WAY_OUT: &str = "; failover.consistency=ordered does without cuts";
+
+/// Marks a reason for a missing cut as one that no retry ends, such as a missing grant or a limit.
+pub fn lasting(reason: &str) -> String {
+    if is_lasting(reason) { reason.to_owned() } else { format!("{reason}{WAY_OUT}") }
+}
+
+pub fn is_lasting(reason: &str) -> bool {
+    reason.ends_with(WAY_OUT)
+}

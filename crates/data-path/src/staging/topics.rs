@@ -15,6 +15,7 @@ use crate::clusters::partition_leaders::{self, NOT_KNOWN_YET};
 use crate::clusters::topic_configs::search;
 use crate::config::topic::left_out::{Reasons, is_about_configs};
 use crate::staging::chunk::BATCH_BYTES_MAX;
+use crate::staging::lasting;
 use crate::staging::leaders::{Leaders, refusal};
 
 /// The shortest retention that can replace an unlimited one. The last cut must outlast the decision to fail over.
@@ -100,9 +101,11 @@ pub async fn create(
     };
     match create.await {
         Ok(_) | Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(()),
-        Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => Err(format!(
-            "Lockstep needs CREATE, WRITE, READ and DELETE on the topics with the prefix '{STAGING_PREFIX}' at the destination"
-        )),
+        Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => {
+            Err(lasting(&format!(
+                "Lockstep needs CREATE, WRITE, READ and DELETE on the topics with the prefix '{STAGING_PREFIX}' at the destination"
+            )))
+        }
         Err(error) => Err(format!("the destination does not create a staging topic: {error}")),
     }
 }

@@ -111,6 +111,8 @@ pub struct PartitionStats {
     state: Mutex<(PartitionState, i64)>,
     pub mirror_end: AtomicI64,
     pub fetch_offset: AtomicI64,
+    /// True if the last run has ended before a transaction, until the next resume check.
+    pub is_at_transaction: AtomicBool,
     pub source_high_watermark: AtomicI64,
     pub source_last_stable_offset: AtomicI64,
     /// The time of the source's last response for this partition, in milliseconds since the Unix epoch.
@@ -169,6 +171,7 @@ impl Default for PartitionStats {
     fn default() -> Self {
         let unset = || AtomicI64::new(UNSET);
         Self {
+            is_at_transaction: AtomicBool::new(false),
             state: Mutex::new((PartitionState::Checking, UNSET)),
             mirror_end: unset(),
             fetch_offset: unset(),

@@ -81,6 +81,7 @@ pub async fn before_stop(
     let mut warnings = access.notes;
     if kind == StopKind::FailOver {
         warnings.extend(access.of_failover);
+        warnings.extend(Box::pin(super::connectors::warnings(api, catalog, link, &running)).await);
     }
     warnings.extend(view::warnings(&comparison));
     let is_access_compared = comparison.compared.iter().any(|subject| subject == ACCESS);

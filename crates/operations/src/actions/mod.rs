@@ -15,6 +15,7 @@ pub mod authorities;
 mod capabilities;
 pub(crate) mod clients;
 pub mod clusters;
+mod connectors;
 pub mod failback;
 pub mod failover;
 #[cfg(test)]

@@ -42,14 +42,6 @@ pub fn add_to_creation(catalog: &Catalog, body: &mut CreateLinkRequest) -> ApiRe
             }
         }
     }
-    if selection.all && Link::is_transactional_by(&configs) {
-        selected.warnings.push(format!(
-            "{}: with {}, the slowest partition holds back every topic of the link, and one node stages \
-             them all; prefer separate links for applications that share no topic",
-            Link::CONSISTENCY_KEY,
-            Link::TRANSACTIONAL
-        ));
-    }
     body.configs.extend(selected.configs.iter().cloned());
     Ok(selected)
 }

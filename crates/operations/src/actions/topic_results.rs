@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use api_model::error::IN_DOUBT;
 use api_model::{AlterMirrorRow, AlterMirrors, Protection, Resource};
-use assessment::protection::{Facts, RESTART_ADVICE, lands_on_cut};
+use assessment::protection::{Facts, RESTART_ADVICE, lands_on_cut, split_warning};
 use catalog::stop::StopKind;
 use catalog::{Action, Catalog, Command, Link, MirrorTopic};
 use consensus::SubmitError;
@@ -209,6 +209,8 @@ impl TopicOutcomes {
             row.body.protection = mirror.map(|mirror| {
                 report.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(link)
             });
+            let failing = mirror.filter(|_| kind == StopKind::FailOver).map(|mirror| &**mirror);
+            row.body.warnings.extend(split_warning(facts.catalog, link, failing));
             row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
         }
         self.warn(clients.warnings);

@@ -60,7 +60,7 @@ pub static RULES: &[Rule] = &[
         &[Read, Describe],
         "compute consistent cuts",
     )
-    .when(|subject| subject.link.is_transactional())
+    .when(|subject| subject.link.expects_staging())
     .required(&[Mirroring])
     .wanted(MIRRORS_AND_PROMOTION),
     grant(Source, Cluster, &[Describe], SYNC_ACLS)
@@ -131,7 +131,7 @@ pub static RULES: &[Rule] = &[
     grant(Destination, Cluster, &[Describe], "see other clients' writes, ACLs and SCRAM users")
         .wanted(&[Mirroring]),
     grant(Destination, TopicPrefix(STAGING_PREFIX), OWN_TOPICS, "stage consistent cuts")
-        .when(|subject| subject.link.is_transactional())
+        .when(|subject| subject.link.expects_staging())
         .required(&[Mirroring])
         .wanted(&[Creation, Reversal, Restore, Failover, Promotion]),
     grant(Destination, TopicPrefix(RECORD_PREFIX), OWN_TOPICS, "keep the recovery record")

@@ -76,7 +76,7 @@ export function lossSentence(protection) {
   const [headline, ...details] = withAge(summary, loss).split('; ');
   return h('span.loss', h('strong', { class: loss.offsets == null ? 'unknown' : null }, sentence(headline)),
     hasAge && muted(` (${duration(loss.ms)} behind)`),
-    cut && muted(cut.consistent ? ` · Consistent as of ${ago(cut.as_of)}` : ' · Not consistent'),
+    cut && muted(cut.consistent ? ` · ${cut.as_of ? `Consistent as of ${ago(cut.as_of)}` : 'No transactions'}` : ' · Not consistent'),
     details.length > 0 && h('small', sentence(details.join('; '))));
 }
 

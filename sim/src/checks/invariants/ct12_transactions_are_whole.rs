@@ -83,6 +83,11 @@ impl<'a> Claim<'a> {
         let is_altered = |topic: &Arc<str>| {
             (0..PARTITIONS).any(|index| logs.expected_failures.is_unclean_mirror(topic, index))
         };
+        // Mirrors that wait at their first transaction have no part of any.
+        let has_caught_up = link.mirrors.values().all(|mirror| !mirror.ordering.withdraws_promise());
+        if link.uses_cut() && !link.depends_on_cut() && has_caught_up {
+            return Some(Self::read("the mirrors without a cut", 0, destination));
+        }
         if !link.has_consistent_cut() || link.mirrors.keys().any(is_altered) {
             return None;
         }

@@ -546,6 +546,9 @@ fn new_injector(options: &Arc<SimOptions>, time: &SimTime, nodes: &'static [&'st
     let mut injector =
         FaultInjector::new(embedded(Side::Source), embedded(Side::Destination), Oracle::default(), nodes);
     injector.relays = &RELAY_HOSTS[..options.relay_processes];
+    if !options.transactions.producers.is_empty() {
+        injector.source.cluster.with(broker::State::keep_coordinator_logs);
+    }
     injector.source.create_topics(&options.topics);
     injector
 }

@@ -29,6 +29,7 @@ use crate::scenarios::scripted::steps::{FORWARD, LIMIT, eventually, items};
 const LATENCY_MAX: Duration = Duration::from_millis(25);
 /// Several transactions commit in this time, and the log cleaner can remove their records.
 const A_WHILE: Duration = Duration::from_secs(4);
+const PLAIN: &str = "plain";
 const OUTAGE: Duration = Duration::from_secs(15);
 const STAGING_BYTES_MIN: usize = 1 << 20;
 /// The number of times that a case repeats its disturbance.
@@ -55,10 +56,12 @@ enum Case {
     RandomFaults,
     ForeignRecord,
     StagingTopicDeleted,
+    FirstTransaction,
+    PlainTopic,
 }
 
 /// Consecutive seeds take these in turn.
-const CASES: [Case; 17] = [
+const CASES: [Case; 19] = [
     Case::SourceLost,
     Case::SourceAndNodeLost,
     Case::NodeDiesWhileLanding,
@@ -76,6 +79,8 @@ const CASES: [Case; 17] = [
     Case::RandomFaults,
     Case::ForeignRecord,
     Case::StagingTopicDeleted,
+    Case::FirstTransaction,
+    Case::PlainTopic,
 ];
 
 /// The seeds with long transactions take these in turn.
@@ -111,8 +116,8 @@ pub fn configure(options: &mut SimOptions) {
     let gap_fill = GAP_FILLS[turn as usize % GAP_FILLS.len()]
         .filter(|_| !matches!(case, Case::Promotion | Case::Failback));
     options.link_configs.extend(gap_fill.map(|method| ("gap.fill".to_owned(), method.to_owned())));
-    let configs = limit.into_iter().chain([("failover.consistency", "transactional".to_owned())]);
-    options.link_configs.extend(configs.map(|(key, value)| (key.to_owned(), value)));
+    options.link_configs.remove(Link::CONSISTENCY_KEY);
+    options.link_configs.extend(limit.map(|(key, value)| (key.to_owned(), value)));
     // The node sets this key on a new link with cuts, and the model must know every config.
     options.link_configs.insert(FOLLOW_PURGES.to_owned(), "true".to_owned());
 }
@@ -120,7 +125,11 @@ pub fn configure(options: &mut SimOptions) {
 pub async fn run(stage: &Stage) -> Result<()> {
     let (case, turn) = case_of(stage.producers.options.seed);
     tracing::info!("script: plays the case {case:?}");
-    let mut script = Script::start(stage).await?;
+    let mut script = Script::prepare(stage).await?;
+    if case == Case::FirstTransaction {
+        return script.lose_source_at_first_transaction().await.with_context(|| format!("{case:?}"));
+    }
+    script.start().await?;
     if super::has_long_transactions(stage.producers.options.seed) {
         script.pass_open_transaction().await?;
     }
@@ -136,7 +145,8 @@ pub async fn run(stage: &Stage) -> Result<()> {
 impl Script<'_> {
     async fn play(&mut self, case: Case) -> Result<()> {
         match case {
-            Case::SourceLost => self.land().await,
+            Case::SourceLost | Case::FirstTransaction => self.land().await,
+            Case::PlainTopic => self.add_plain_topic().await,
             Case::SourceAndNodeLost => {
                 self.lose_source(FOR_GOOD).await;
                 self.crash_node(FOR_GOOD);
@@ -191,6 +201,66 @@ impl Script<'_> {
         self.wait_for_new_cut().await?;
         self.lose_source(FOR_GOOD).await;
         self.fail_over(Some(true)).await
+    }
+
+    /// The application starts on a link that has caught up. No moment of its start may leave a split transaction.
+    async fn lose_source_at_first_transaction(&mut self) -> Result<()> {
+        self.start_when_caught_up().await?;
+        // The mirror of one topic learns of its transactions late.
+        let (late, lag) = (
+            [CHANGELOG, REPARTITION, OUTPUT][self.milliseconds(0..=2).as_millis() as usize],
+            self.milliseconds(0..=5_000),
+        );
+        self.lags.set(late, lag);
+        sleep(self.milliseconds(500..=25_000)).await;
+        self.cut_off_source(FOR_GOOD);
+        let started = self.stage.start_operation(FORWARD, "failover", None).await?;
+        let result = self.stage.wait_ended(FORWARD, &started, "DONE").await?;
+        ensure!(
+            result["protection"]["cut"]["consistent"] != false,
+            "the failover is not consistent: {result}"
+        );
+        self.wait_until_staging_is_deleted().await
+    }
+
+    /// A topic without transactions is not staged. It never waits for the cut, and the cut waits for it only a while.
+    async fn add_plain_topic(&mut self) -> Result<()> {
+        self.application.create_topic(PLAIN).await?;
+        let stage = self.stage;
+        let mut producer = stage.producers.producer(&ordered::application::topic(PLAIN), 0);
+        let mut write = async || producer.send(&[Record::new(stage.producers.time.wall_ms(), "plain")]).await;
+        let is_mirrored = || {
+            let end = |state: &mut broker::State| Some(state.partition(PLAIN, 0)?.log.end());
+            stage.source.with(end) == stage.destination.with(end)
+        };
+        wait_until("the plain topic's mirror", LIMIT, is_mirrored).await?;
+        self.wait_for_new_cut().await?;
+
+        self.lags.set(OUTPUT, STALLED);
+        sleep(A_WHILE).await;
+        write().await;
+        wait_until("the record pass the stalled cut", OUTAGE, is_mirrored).await?;
+        self.lags.clear();
+
+        self.lags.set(PLAIN, STALLED);
+        write().await;
+        let now_ms = stage.producers.time.wall_ms();
+        sleep(OUTAGE).await;
+        let link = self.link()?;
+        ensure!(
+            link.cuts.as_of_ms <= now_ms && link.has_consistent_cut(),
+            "the cut has not waited: {:?}",
+            link.cuts
+        );
+        let has_advanced = |link: &Link| link.transactions.unchecked.is_some() && link.cuts.as_of_ms > now_ms;
+        wait_until("a cut without a promise", LIMIT, || stage.link().is_some_and(|link| has_advanced(&link)))
+            .await?;
+        self.wait_for_forecast(false).await?;
+        self.lags.clear();
+        self.land().await?;
+        let link = self.link()?;
+        ensure!(!link.stages(&link.mirrors[PLAIN]), "the plain topic was staged");
+        Ok(())
     }
 
     async fn disturb_and_land(&mut self, disturb: fn(&mut Self)) -> Result<()> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use catalog::Link;
 use catalog::cuts::{STAGING_PREFIX, Verdict};
+use catalog::ordering::Membership;
 use kafka_protocol::messages::ApiKey;
 use serde_json::Value;
 use tokio::task::{JoinHandle, spawn_local};
@@ -53,7 +54,7 @@ pub struct Script<'a> {
     pub stage: &'a Stage,
     pub lags: Lags,
     /// This only feeds the input and purges the repartition topic.
-    application: Application,
+    pub application: Application,
     processors: Processors,
     cleaning: Option<JoinHandle<()>>,
     /// The topics that the application uses so far.
@@ -62,8 +63,8 @@ pub struct Script<'a> {
 }
 
 impl<'a> Script<'a> {
-    /// Starts the application, and waits for the link's first cut.
-    pub async fn start(stage: &'a Stage) -> Result<Self> {
+    /// Starts the application's input.
+    pub async fn prepare(stage: &'a Stage) -> Result<Self> {
         let mut rng = SeededRng::new(stage.producers.options.seed, "consistent cuts");
         stage.source.with(|state| {
             state.keep_coordinator_logs();
@@ -76,7 +77,7 @@ impl<'a> Script<'a> {
             .source
             .with(|state| state.configure_topic(CHANGELOG, "delete.retention.ms", "86400000"))
             .map_err(anyhow::Error::msg)?;
-        let mut script = Self {
+        Ok(Self {
             stage,
             lags: Lags::install(stage),
             application: Application::start(stage, false).await?,
@@ -84,13 +85,37 @@ impl<'a> Script<'a> {
             topics: vec![INPUT, CHANGELOG],
             cleaning: None,
             rng,
-        };
-        script.add(SHUFFLE).await?;
-        script.add(BOOK).await?;
-        script.wait_for_new_cut().await?;
+        })
+    }
+
+    /// Starts the application, and waits for the link's first cut.
+    pub async fn start(&mut self) -> Result<()> {
+        self.add(SHUFFLE).await?;
+        self.add(BOOK).await?;
+        self.wait_for_new_cut().await?;
         // An earlier purge would give a mirror a prefix, which takes more than a minute to settle.
-        script.start_cleaning();
-        Ok(script)
+        self.start_cleaning();
+        Ok(())
+    }
+
+    pub async fn start_when_caught_up(&self) -> Result<()> {
+        for step in [SHUFFLE, BOOK] {
+            self.application.create_topic(step.to).await?;
+        }
+        let has_caught_up = |link: Arc<Link>| {
+            let mut mirrors =
+                [INPUT, CHANGELOG, SHUFFLE.to, BOOK.to].into_iter().map(|topic| link.mirrors.get(topic));
+            mirrors
+                .all(|mirror| mirror.is_some_and(|mirror| mirror.ordering.membership == Membership::Member))
+        };
+        wait_until("the link catch up", LIMIT, || self.stage.link().is_some_and(has_caught_up)).await?;
+        ensure!(
+            self.link()?.cuts.staging_topics.is_empty(),
+            "a link without transactions has staging topics"
+        );
+        self.processors.add(SHUFFLE);
+        self.processors.add(BOOK);
+        Ok(())
     }
 
     fn start_cleaning(&mut self) {
@@ -140,8 +165,8 @@ impl<'a> Script<'a> {
         let result = self.stage.wait_ended(FORWARD, &started, "DONE").await?;
         let (found, link) = (is_consistent(&result)?, self.link()?);
         let is_recorded = link
-            .mirrors
-            .values()
+            .staged_mirrors()
+            .filter(|mirror| link.needs_cut(mirror))
             .all(|mirror| matches!(mirror.cut.verdict, Some(Verdict::Consistent { .. })));
         ensure!(found == is_recorded, "the catalog has another verdict: {result}");
         ensure!(wanted.is_none_or(|wanted| wanted == found), "the verdict is wrong: {result}");

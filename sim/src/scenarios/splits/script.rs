@@ -71,16 +71,15 @@ pub fn configure(options: &mut SimOptions) {
         ("auto.create.mirror.topics.filters", EVERY_TOPIC),
     ];
     if plan.has_cuts {
-        configs.extend([("failover.consistency", "transactional"), (FOLLOW_PURGES, "true")]);
+        configs.push((FOLLOW_PURGES, "true"));
+    } else {
+        configs.push(("failover.consistency", "ordered"));
     }
     options.link_configs.extend(configs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
 }
 
 pub async fn run(stage: &Stage) -> Result<()> {
     let plan = Plan::of(stage.producers.options.seed);
-    if plan.has_cuts {
-        stage.source.with(|state| state.keep_coordinator_logs());
-    }
     let mut fleet = PlacedFleet::place(stage, &plan).await?;
     wait_until_protected(stage, &plan).await?;
     let leader = &fleet.get(plan.leader, FLEET).await?["raft_leader"];
@@ -121,7 +120,8 @@ async fn wait_until_protected(stage: &Stage, plan: &Plan) -> Result<()> {
         let works = |node| catalog.nodes[&node].state == catalog::NodeState::Active;
         let is_placed = catalog.nodes.keys().all(|node| works(*node) == (catalog.owned_by(*node) > 0));
         let ready = link.mirrors.values().filter(|mirror| {
-            mirror.status == MirrorStatus::Active && mirror.cut.sealed.is_some() == plan.has_cuts
+            mirror.status == MirrorStatus::Active
+                && mirror.cut.sealed.is_some() == (plan.has_cuts && *mirror.name == *TOPICS[2])
         });
         Some(is_placed && works(link.manager.node()?) && ready.count() == TOPICS.len())
     };

@@ -10,7 +10,7 @@ use rdkafka::error::RDKafkaErrorCode::TopicAuthorizationFailed;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::Value;
 use tests::kafka::acls;
-use tests::kafka::client::{topic_names, write_keyed};
+use tests::kafka::client::{topic_names, write_keyed, write_transaction};
 use tests::kafka::cluster::KafkaConfig;
 use tests::kafka::secured::{PLAIN_USER, SCRAM_USER, SecuredKafka};
 use tests::load::create_topic;
@@ -96,8 +96,9 @@ fn a_super_user_gives_each_topic_the_readers_of_its_source() {
         let west = case.west.cluster.bootstrap();
         create_topic(&west, "local", 1, &[])?;
         case.run(&format!("cluster create west --bootstrap-server {west}"))?;
-        case.run(&format!("{CREATE},failover.consistency=transactional"))?;
+        case.run(CREATE)?;
         case.wait_active(&topics)?;
+        write_transaction(&case.east.cluster.bootstrap(), "owned", 0, &[b"staged"], 0)?;
         let staging = wait_until("a staging topic exists", LIMIT, || {
             topic_names(&west)?
                 .into_iter()

@@ -1,5 +1,5 @@
 //! `cargo xtask bench cuts` measures what `failover.consistency=transactional` costs: the age of the cut under a Kafka
-//! Streams load, and the rate and memory of a copy through the staging topics. `replicated` has the loads with three
+//! Streams load, and the rate and memory of a copy without transactions. `replicated` has the loads with three
 //! replicas.
 
 mod replicated;
@@ -26,7 +26,7 @@ use super::stats::{median, percentile};
 use super::{BenchDirectory, backlog, load_average, machine_line, proc, save_and_print_report};
 
 const AGE_MAX_SECONDS: f64 = 2.0;
-const RATE_RATIO_MIN: f64 = 0.5;
+const RATE_RATIO_MIN: f64 = 0.97;
 const MEMORY_MAX_MIB: f64 = 256.0;
 const MIB: f64 = 1024.0 * 1024.0;
 const TRANSACTIONAL: &str = "transactional";
@@ -40,13 +40,14 @@ const LEDGER_SETTINGS: [&str; 3] =
 const TRANSFERS_PER_TICK: u32 = 25;
 const ACCOUNTS: u32 = 1_000;
 const TICK: Duration = Duration::from_millis(50);
-const WARM_UP_TICKS: u32 = 300;
+/// The application starts in this time, and its topics join the cut.
+const WARM_UP_TICKS: u32 = 800;
 /// These ticks include a purge of the repartition topic.
 const MEASURED_TICKS: u32 = 600;
 
 const BACKLOG_PARTITIONS: i32 = 16;
-/// The logs hold a backlog, its staged batches and its mirror.
-const LOGS_PER_BACKLOG: f64 = 3.5;
+/// The logs hold a backlog and its mirror.
+const LOGS_PER_BACKLOG: f64 = 2.5;
 const COPY_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, clap::Args)]
@@ -54,7 +55,7 @@ pub struct Arguments {
     /// Number of rounds after the warm-up. Each round copies a backlog with both values
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Size in MB of a backlog, which must fit into the default of failover.staging.max.bytes
+    /// Size in MB of a backlog
     #[arg(long, value_name = "N", default_value_t = 900, value_parser = clap::value_parser!(u64).range(50..=1_000))]
     megabytes: u64,
     /// Duration of the load on 500 partitions with three replicas. Each second takes 35 MB of disk
@@ -189,7 +190,7 @@ impl CutBench {
         Ok(ages)
     }
 
-    /// Copies a backlog that arises while the link is paused. A first copy would not pass through the staging topics.
+    /// Copies a backlog that arises while the link is paused.
     fn copy(&self, consistency: &str, round: u32) -> Result<BacklogCopy> {
         let (BenchClusters { source, destination, .. }, topic) =
             (&self.clusters, format!("{consistency}-{round}"));
@@ -216,10 +217,8 @@ impl CutBench {
                 }
                 Ok(resumed.elapsed().as_secs_f64())
             })?;
-        if consistency == TRANSACTIONAL {
-            // A released mirror would join the cut again only seconds after it has caught up.
-            cut_age_seconds(&node).context("the mirror was not held during the copy")?;
-        }
+        let is_staged = mirror.topic_names()?.iter().any(|name| name.starts_with("__lockstep-staging-"));
+        ensure!(!is_staged || consistency != TRANSACTIONAL, "a topic without transactions was staged");
         let memory_peak_mib = proc::memory_peak_bytes(node.pid()?)? as f64 / MIB;
         let megabytes_per_second = loaded.raw_bytes / 1e6 / seconds;
         eprintln!("#{round} {consistency} {megabytes_per_second:.0} MB/s, {memory_peak_mib:.0} MiB");
@@ -231,7 +230,7 @@ impl CutBench {
         Ok(BacklogCopy { megabytes_per_second, memory_peak_mib })
     }
 
-    /// Starts a node that mirrors these topics and syncs the group `name`. It waits for a transactional link's cut.
+    /// Starts a node that mirrors these topics and syncs the group `name`.
     fn start_link(&self, name: &str, consistency: &str, topics: &[String]) -> Result<Node> {
         let mut node = Node::prepare(self.lockstep.clone(), name, &self.directory.path)?;
         node.start(&["--bootstrap", "--memory-max", &format!("{MEMORY_MAX_MIB}MiB")])?;
@@ -256,9 +255,6 @@ impl CutBench {
                 ensure!(mirror["mirror_status"] == "ACTIVE", "{mirror:#}");
                 Ok(())
             })?;
-        }
-        if consistency == TRANSACTIONAL {
-            wait_until("the link has a cut", LIMIT, || cut_age_seconds(&node))?;
         }
         Ok(node)
     }

@@ -6,6 +6,7 @@
 
 pub(crate) mod hiding;
 pub mod readers;
+pub(crate) mod staging_readers;
 pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -44,15 +44,15 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const HIDDEN: &str = "it cannot list the source's ACLs, which needs DESCRIBE on that cluster";
 
 /// The ACLs on some topics of one cluster.
-struct Listing {
-    acls: BTreeSet<Acl>,
-    rules: Rules,
+pub(super) struct Listing {
+    pub acls: BTreeSet<Acl>,
+    pub rules: Rules,
     /// A cluster without an authorizer has none.
     connection: Option<Connection>,
 }
 
 /// Returns `None` if the cluster keeps its ACLs to itself.
-async fn list(
+pub(super) async fn list(
     cluster: &Client,
     (known, usage): (&KnownRules, Usage),
     listing: &AclListing,

@@ -298,7 +298,7 @@ fn within_cut(
 
 /// Returns offsets of the sources or of the mirrors, by mirror topic. A log end includes the records that were
 /// acknowledged with `acks=1`.
-async fn ends(
+pub(crate) async fn ends(
     side: Side,
     kind: OffsetKind,
     client: &Client,

@@ -100,11 +100,7 @@ pub fn add_to_report<'a>(
         }
         let prefix = Link::group_prefix(&link.configs);
         let ids: Vec<String> = listed.iter().map(|id| format!("{prefix}{id}")).collect();
-        let Comparison { mut rows, mut unread } =
-            Comparison::read(source, destination, link, mirrors, &ids).await;
-        if link.is_transactional() {
-            unread.add_all(rows.drain(..).map(|row| row.group), &Reason::Cut);
-        }
+        let Comparison { rows, unread } = Comparison::read(source, destination, link, mirrors, &ids).await;
         report.errors.extend(unread.check_final().err());
         let recorded = unsynced::recorded(link).map(|risk| risk.detail.to_string());
         report.remarks.extend(recorded.or_else(|| unread.remark()));
@@ -147,9 +143,6 @@ pub async fn repeats(
     mirrors: &[&MirrorTopic],
 ) -> Result<Repeats, String> {
     let mut repeats = Repeats::default();
-    if link.is_transactional() {
-        return Ok(repeats);
-    }
     let mut ids = Cluster::source(source, link).list().await?;
     ids.retain(|id| settings.at_source(id).is_some());
     let mirrors = Vec::from_iter(mirrors.iter().filter_map(|mirror| link.mirrors.get(&mirror.name)));

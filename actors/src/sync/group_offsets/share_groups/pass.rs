@@ -96,9 +96,6 @@ impl Pass<'_> {
         ordered: &mut OrderedOffsets,
         outcome: &mut Outcome,
     ) -> Result<(), Reason> {
-        if self.link.is_transactional() {
-            return Err(Reason::Cut);
-        }
         let ids: Vec<String> = at_source.groups.keys().cloned().collect();
         // The starts matter more than the configs, so they are written in any case, and their reasons come first.
         let mut config_failures = Unsynced::default();

@@ -96,7 +96,7 @@ async fn local_groups(
     topics: &Topics,
 ) -> Result<GroupsByTopic, String> {
     let mut groups = read_destination(destination, link, topics).await?;
-    if !groups.is_empty() && !link.is_transactional() {
+    if !groups.is_empty() {
         let settings = OffsetSettings::of(&link.configs);
         let at_source = BTreeSet::from_iter(Cluster::source(source, link).list().await?);
         groups.retain(|id, _| !at_source.contains(id) || !is_selected(settings.as_ref(), id));

@@ -29,8 +29,6 @@ pub enum Reason {
         "the destination has another type of group with this id, or is older than Kafka 4.2 and cannot create the group"
     )]
     NotCreated,
-    #[error("a consistent cut does not include share groups")]
-    Cut,
     #[error(
         "the group is ahead of the source at the destination; run 'lockstep link sync-offsets LINK --reset GROUP', or \
          exclude a group that has moved"

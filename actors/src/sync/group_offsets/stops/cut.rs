@@ -96,6 +96,10 @@ pub async fn commit_sealed(
     gate: Gate,
 ) -> Result<Option<String>, String> {
     let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(None) };
+    if let Some(topic) = &link.transactions.unchecked {
+        // That topic may lack the results of the cut's input, so the groups keep their ordered offsets.
+        return Ok(Some(format!("mirror topic '{topic}' was behind the cut")));
+    }
     let mut targets: BTreeMap<String, GroupOffsets> = BTreeMap::new();
     for mirror in mirrors {
         let Some(sealed) = &mirror.cut.sealed else { continue };

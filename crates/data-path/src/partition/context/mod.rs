@@ -72,6 +72,10 @@ pub struct ResumeContext {
     pub fill: Option<Fill>,
     /// The fill identity that this owner has acquired. Cleared when a run ends in doubt.
     pub identity: Option<FillIdentity>,
+    /// The end of this owner's last backlog, whose whole gaps it has filled.
+    pub backlog_end: Option<i64>,
+    /// True if `identity` was taken for that backlog.
+    pub is_in_backlog: bool,
     /// True once a run has met a gap. Each run that writes cleaner fillers must meet a gap of its own first.
     pub needs_fill_method: bool,
     /// The progress of this owner's last run.
@@ -101,7 +105,11 @@ impl ResumeContext {
         let end = resume_point.queue_start.position;
         self.mirrored = Some(MirroredPosition { leader_epoch, end });
         match resume_point.queue_start.fill_method {
-            GapFillMethod::Control(identity) => self.identity = Some(identity),
+            GapFillMethod::Control(identity) => {
+                self.identity = Some(identity);
+                self.is_in_backlog = resume_point.queue_start.backlog_end.is_some();
+                self.backlog_end = resume_point.queue_start.backlog_end.or(self.backlog_end);
+            }
             GapFillMethod::Cleaner { .. } => self.needs_fill_method = false,
             _ => {}
         }
@@ -136,7 +144,10 @@ impl ResumeContext {
             QueueStopReason::UnexpectedOffset { expected, actual } if actual > expected => {
                 self.displaced_at = Some(expected)
             }
-            QueueStopReason::NeedsFillMethod => self.needs_fill_method = true,
+            QueueStopReason::NeedsFillMethod => {
+                self.needs_fill_method = true;
+                self.identity.take_if(|_| self.is_in_backlog);
+            }
             QueueStopReason::ExceedsTopicLimit { offset, bytes } => self.over_limit = Some((offset, bytes)),
             QueueStopReason::RebuiltBatchRejected { bytes, code, .. } => {
                 self.batch_bytes.coalesced_max = bytes / 2;
@@ -183,6 +194,8 @@ pub mod tests {
             awaits_trim: false,
             fill: None,
             identity: None,
+            backlog_end: None,
+            is_in_backlog: false,
             needs_fill_method: false,
             mirrored: None,
             divergence: None,

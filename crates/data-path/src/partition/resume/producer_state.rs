@@ -137,6 +137,7 @@ pub(in crate::partition) fn build_queue_start(
             None => LateWrites { markers: LateMarkers::None, ..context.late_writes },
         },
         early_fill: EarlyFill::Never,
+        backlog_end: None,
         guard_confirmed_at: context.checked_at,
     })
 }

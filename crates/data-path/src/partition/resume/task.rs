@@ -20,7 +20,9 @@ use crate::partition::resume::check::{self, ResumeFindings};
 use crate::partition::resume::held;
 use crate::partition::resume_error::ResumeError;
 use crate::partition::resume_point::ResumePoint;
-use crate::partition::{cleaning, deleted_keys, gaps, keyless, message_size, readers, tasks};
+use crate::partition::{
+    cleaning, deleted_keys, gaps, keyless, message_size, readers, tasks, transaction_gate,
+};
 use crate::pipeline::Pipeline;
 use crate::pipeline::fetch_group::FetchGroup;
 use crate::pipeline::fetcher;
@@ -106,6 +108,13 @@ pub fn start(
                 let message = "this node no longer owns the partition under this assignment epoch".into();
                 return Err(ResumeError::Action(ErrorAction::Retry { message }));
             }
+            Box::pin(transaction_gate::pass(
+                &*catalog,
+                (mirror, context.producer),
+                &stats,
+                clusters.now_ms(),
+            ))
+            .await?;
             // A held partition reads its staging topic, also after the loss of the source.
             let source_topic = context.staging_topic.is_none().then_some(&*context.source.topic);
             clusters.first_metadata(source_topic, &context.mirror.topic).await;
@@ -146,6 +155,9 @@ pub fn start(
             resumed.resume_point.queue_start.fill_method =
                 gaps::acquire_fill_method(&pipeline, &*catalog, &context, &resumed.resume_point, owned)
                     .await?;
+            let owned = OwnedPartition { mirror, partition, assignment_epoch };
+            resumed.resume_point.queue_start.backlog_end =
+                Box::pin(gaps::backlog_end(&*catalog, &context, &resumed.resume_point, owned)).await?;
             resumed.resume_point.queue_start.early_fill =
                 gaps::early_fill(&catalog.applied().catalog, mirror, &context, &resumed.resume_point);
             Ok(resumed)

@@ -34,6 +34,8 @@ pub struct QueueStart {
     /// The writes that may arrive until `in_flight_expires_at`.
     pub late_writes: LateWrites,
     pub early_fill: EarlyFill,
+    /// No later owner fences the run's markers, so a request may fill a whole gap that ends at or below this offset.
+    pub backlog_end: Option<i64>,
     /// The time at which the producer state was last confirmed, on the uptime clock.
     pub guard_confirmed_at: Duration,
 }

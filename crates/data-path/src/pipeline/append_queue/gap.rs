@@ -127,6 +127,13 @@ impl AppendQueue {
                     identity,
                 ));
             }
+            GapFillMethod::Control(_) if self.start.backlog_end.is_some_and(|end| gap.to > end) => {
+                QueueStopReason::NeedsFillMethod
+            }
+            GapFillMethod::Control(identity) if self.start.backlog_end.is_some() => {
+                let whole = Gap { to: gap.to.min(gap.from + self.markers_max.max(1)), ..gap };
+                return Some(NextItem::Gap(*self.filling.insert(whole), identity));
+            }
             GapFillMethod::Control(identity) => {
                 // The last offset is filled on its own, which leaves room for a fence if the others are in doubt.
                 let markers = (gap.offsets() - 1).min(self.markers_max).max(1);
@@ -142,6 +149,12 @@ impl AppendQueue {
         };
         self.stop(stop, false);
         None
+    }
+
+    /// Returns true if the fill in flight is one marker, and a batch follows it. A clean response proves that marker, and
+    /// the batch's offset exposes any other write, so the log end need not be read.
+    pub fn is_fill_checked_by_batch(&self) -> bool {
+        self.filling.is_some_and(|gap| gap.offsets() == 1 && self.pending.has_batch_behind_gap_at(gap.to))
     }
 
     /// Handles the outcome of the fill in flight. Returns the filled range on success, and stops the queue

@@ -3,7 +3,8 @@
 //!
 //! An owner sends markers only for the gap at the log end, one request at a time. Once no former owner can send any
 //! more, late markers are therefore possible only in a gap that continues at the log end. A request with several
-//! markers never takes the last offset of its gap, which leaves room for one marker with a higher epoch.
+//! markers never takes the last offset of its gap, which leaves room for one marker with a higher epoch. An owner that
+//! fills the whole gaps of a backlog has left an epoch unused, so that its successor waits instead.
 
 use kafka::record::split::Gap;
 use tokio::time::Instant;

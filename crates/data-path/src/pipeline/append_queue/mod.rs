@@ -21,7 +21,7 @@
 //!   accepts the next, the second batch would get the offset of the first.
 //! - A gap is filled only while nothing else is in flight. Markers have no sequence numbers, so they need
 //!   the lease, and they wait for any earlier request that could reach their gap (`late_writes`). The next
-//!   batch is sent only once the log is known to end where the gap ends.
+//!   batch is sent only once the broker has confirmed every marker.
 //! - Adjacent pending batches are coalesced, so different owners and runs may group the same records
 //!   differently. This is safe while the broker has producer state. The broker accepts only a batch that
 //!   starts with the expected sequence, and that sequence belongs to one record at one offset (ADR 14).

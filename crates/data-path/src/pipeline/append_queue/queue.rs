@@ -113,6 +113,12 @@ impl PendingItems {
         self.items.iter().take(2).any(|item| matches!(item, PendingItem::Gap(..)))
     }
 
+    /// Returns true if the gap at the front ends at this offset, and the next item is a batch.
+    pub fn has_batch_behind_gap_at(&self, end: i64) -> bool {
+        matches!(self.items.front(), Some(PendingItem::Gap(gap, _)) if gap.to == end)
+            && matches!(self.items.get(1), Some(PendingItem::Batches(_)))
+    }
+
     /// Returns an upper bound on the size of the batch at the front, or 0 if no batch is at the front.
     pub fn front_bytes(&self) -> usize {
         match self.items.front() {

@@ -96,7 +96,8 @@ impl AppenderTask {
                 count: fill.gap.offsets() as usize,
             };
             let expected_end = (!fill.is_fence).then_some(fill.gap.to);
-            round.push(PartitionFill { markers, leader_epoch: entry.leader_epoch, expected_end });
+            let needs_read = !entry.queue.is_fill_checked_by_batch();
+            round.push(PartitionFill { markers, leader_epoch: entry.leader_epoch, expected_end, needs_read });
             markers_left -= fill.gap.offsets();
             self.fills.in_flight.push(fill);
         }

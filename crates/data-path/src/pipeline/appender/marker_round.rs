@@ -1,8 +1,8 @@
 //! Runs one *marker round*: a WriteTxnMarkers request for the gaps of many partitions of one broker, and then a
-//! ListOffsets request that confirms where each log ends.
+//! ListOffsets request that confirms where the logs end.
 //!
-//! Markers are never resent. Only the log end proves that a gap is filled, and it proves that even if the response
-//! is lost. The round does not use the transaction coordinator, because a coordinator may write a marker twice.
+//! Markers are never resent. A response has one code for all markers of a partition, so only the log end proves that
+//! several were written. It proves that even if the response is lost. The round does not use the transaction coordinator, because a coordinator may write a marker twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +63,8 @@ pub(super) struct PartitionFill {
     pub leader_epoch: i32,
     /// The offset at which the log must end. `None` for a fence, before which late markers may arrive.
     pub expected_end: Option<i64>,
+    /// False if a clean response is proof enough.
+    pub needs_read: bool,
 }
 
 pub(super) struct RoundResult {
@@ -103,7 +105,10 @@ pub(super) async fn run(broker: DestinationBroker, fills: Vec<PartitionFill>, ga
     match response {
         Ok(codes) => {
             let latency = Some(sent_at.elapsed());
-            let found = read_log_ends(&broker, &fills, false).await;
+            let found = match fills.iter().any(|fill| fill.needs_read) {
+                true => read_log_ends(&broker, &fills, false).await,
+                false => LogEnds::default(),
+            };
             let outcomes =
                 fills.iter().zip(codes).map(|(fill, code)| fill.outcome(Ok(code), &found)).collect();
             RoundResult { outcomes, latency }
@@ -169,6 +174,7 @@ impl PartitionFill {
             (_, Some(expected), Some(actual)) if actual > expected => {
                 Err(GapFillError::UnexpectedEnd { expected, actual })
             }
+            (Ok(None), _, None) if !self.needs_read => Ok(()),
             (Ok(None), Some(expected), actual) if actual != Some(expected) => {
                 let reason =
                     format!("the partition leader did not confirm that the log ends at offset {expected}");
@@ -198,6 +204,7 @@ mod tests {
             markers: Markers { partition, producer: (7, 0), count: 1 },
             leader_epoch: 0,
             expected_end,
+            needs_read: true,
         };
         fill.outcome(response, &LogEnds { ends, high_watermarks })
     }

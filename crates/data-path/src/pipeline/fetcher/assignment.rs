@@ -11,6 +11,7 @@ use kafka::record::split::{SplitOptions, UnmirrorableBatch};
 use super::Continuity;
 use super::priority::CatchUp;
 use super::yielding::SourceGrowth;
+use crate::partition::transaction_gate::TransactionGate;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
 use crate::pipeline::tombstone_guard::TombstoneGuard;
@@ -37,6 +38,8 @@ pub struct FetchAssignment {
     pub split_options: SplitOptions,
     /// `None` for a staging topic, whose gaps the source no longer explains. A suspect gap is then only reported.
     pub tombstone_guard: Option<TombstoneGuard>,
+    /// `None` for a staging topic, and once the gate has opened.
+    pub transaction_gate: Option<TransactionGate>,
     pub gap_dating: GapTimestamps,
     pub queue_key: QueueKey,
     pub appender: Appender,
@@ -117,6 +120,8 @@ pub enum FetchStopReason {
     Rerouted,
     /// The next gap may have held a tombstone.
     MayLackTombstones,
+    /// The next records include a transaction, which the catalog does not allow yet.
+    AtTransaction,
     /// The filler task has queued all of its batches, or the wait for the cleanup policy has ended.
     Filled,
     /// The mirror topic's prefix was trimmed, but the topic still has the temporary cleanup policy.
@@ -134,6 +139,7 @@ impl std::fmt::Display for FetchStopReason {
             }
             Self::Rerouted => f.write_str("the partition continues on another fetch connection"),
             Self::MayLackTombstones => f.write_str("the next gap may have held a tombstone"),
+            Self::AtTransaction => f.write_str("the next records include the topic's first transaction"),
             Self::Filled => f.write_str("filled"),
             Self::PolicyNotRestored => f.write_str(
                 "the mirror topic's cleanup.policy still includes delete, which was added to trim the \

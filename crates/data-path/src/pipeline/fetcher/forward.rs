@@ -26,6 +26,16 @@ pub async fn split_and_forward(
     let from = assignment.next_offset.max(assignment.visible_from);
     let mut split_result =
         split::split_with(&fetched.records, from, fetched.aborted.clone(), assignment.split_options);
+    // The gaps of an upstream mirror are markers too, so only records count.
+    if let Some(gate) = &assignment.transaction_gate
+        && split_result.transaction_batches.iter().any(|batch| !batch.is_marker)
+    {
+        if !gate.is_open() {
+            stats.is_at_transaction.store(true, Ordering::Relaxed);
+            return Some(FetchStopReason::AtTransaction);
+        }
+        assignment.transaction_gate = None;
+    }
     match (split_result.first_removed, &assignment.tombstone_guard) {
         (None, _) => {}
         (Some(_), Some(guard)) => {

@@ -9,6 +9,7 @@ use super::*;
 use crate::actions::failback::tests::{Found, facts as reversal_facts};
 use crate::actions::fixture::{self, TestLink, link_id, outcome};
 use crate::actions::link_operation::Decision;
+use actors::lifecycle::preflight::wave::Shared;
 
 /// What the clusters say, apart from the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -36,7 +36,6 @@ pub struct Wave {
 impl Wave {
     /// A pattern without a match is refused, because a misspelt name would leave a team's topic behind.
     pub fn select(link: &Link, globs: &[String]) -> ApiResult<Self> {
-        link.check_allows_waves()?;
         if !(1..=GLOBS_MAX).contains(&globs.len()) {
             return Err(ApiError::invalid(FIELD, format!("must have 1 to {GLOBS_MAX} names or patterns")));
         }
@@ -59,7 +58,9 @@ impl Wave {
         }
         let globs = parse(globs)?;
         known.retain(|(_, source_topic)| globs.includes(source_topic));
-        Ok(Self { globs, topics: known.into_iter().map(|(name, _)| name.clone()).collect() })
+        let topics = known.into_iter().map(|(name, _)| name.clone()).collect();
+        link.check_wave(&topics)?;
+        Ok(Self { globs, topics })
     }
 
     pub async fn read_shared(&self, api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<wave::Shared> {

@@ -42,8 +42,9 @@ pub(super) async fn of_single_mirrors<'a>(
         plan.warnings.push(block::notice(catalog, link));
     }
     // The topics that would stop without the others are a wave.
+    let stopping = selected.iter().filter(|topic| plan.topics.failure(topic).is_none()).cloned().collect();
     if (selected.len() < running.len() || plan.refusal().is_some())
-        && let Err(error) = link.check_allows_waves()
+        && let Err(error) = link.check_wave(&stopping)
     {
         for topic in &selected {
             plan.topics.set(topic, TopicOutcome::Failed, error.to_string());

@@ -113,7 +113,7 @@ fn warnings(catalog: &Catalog, destination: &Cluster, record: &LinkRecord) -> Ve
              remove the DENY WRITE for User:* with kafka-acls"
         ));
     }
-    if link.is_transactional() {
+    if link.uses_cut() {
         warnings.push("the record holds no cut, so a failover can leave parts of transactions until the link has resumed".into());
     }
     if link.has_schema_task() && !destination.configs.contains_key(REGISTRY_URL.name) {

@@ -212,7 +212,7 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
         let command = scope.set_command("acl.sync.own.principals", "User:NAME");
         Diagnosis::WriterMayBeLockstep.finding(finding.message).with_commands([command])
     });
-    let staging = scope.link.is_transactional().then(staging::topics);
+    let staging = scope.link.expects_staging().then(staging::topics);
     let findings = findings
         .chain(without_acl(cluster, &authorizer, topics.iter()))
         .chain(without_acl(cluster, &authorizer, staging.iter()))

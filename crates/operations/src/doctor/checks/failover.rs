@@ -136,8 +136,11 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts, assessed: &Assessment) -> Vec<St
 /// Names the groups that would skip records by the doctor's own comparison, which the sync may not have followed yet.
 fn unsynced_groups(scope: &Scope<'_>, facts: &LinkFacts) -> Option<String> {
     // A failover commits the offsets of a cut itself.
-    let report = facts.offsets.as_ref()?.as_ref().ok().filter(|_| !scope.link.is_transactional())?;
+    let report = facts.offsets.as_ref()?.as_ref().ok()?;
     let mut rows = syncs::differing(scope, report);
+    rows.retain(|row| {
+        scope.link.mirrors.get(&row.mirror.topic).is_none_or(|mirror| mirror.cut.sealed.is_none())
+    });
     rows.retain(|row| match row.state {
         OffsetState::Pending => row.wanted.is_some() && row.found.is_none(),
         OffsetState::Ahead => row.found > row.wanted,
@@ -155,7 +158,7 @@ fn remarks(scope: &Scope<'_>, facts: &LinkFacts, protection: &Protection) -> Vec
     let cut = protection.cut.as_ref().filter(|cut| cut.consistent);
     found.extend(cut.map(|cut| format!("the failover would be {}", cut.verdict())));
     match &facts.offsets {
-        _ if cut.is_some() => {}
+        _ if cut.is_some() && scope.link.mirrors.values().all(|mirror| scope.link.stages(mirror)) => {}
         _ if OffsetSettings::of(&scope.link.configs).is_none() => {}
         Some(Ok(report)) if report.errors.is_empty() && report.groups == 0 => {
             found.push("no synced group has offsets in these topics".to_owned());

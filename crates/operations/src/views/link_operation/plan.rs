@@ -8,7 +8,7 @@ use api_model::{
     ClientComparison, FillForecast, LinkOperationRow, OperationState, OperationSummary, Protection,
     RiskSeverity, SharedWithWave, SkippedHistory, TopicDeletion, TopicOutcome, WrittenTopics, text,
 };
-use assessment::protection::{Facts, Finding, RESTART_ADVICE, is_stop_final};
+use assessment::protection::{Facts, Finding, RESTART_ADVICE, is_stop_final, split_warning};
 use catalog::link_operation::OperationKind;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
@@ -141,6 +141,9 @@ impl OperationPlan {
                 StopKind::FailOver => self.topics.set_all(&found.topics, TopicOutcome::Lost, &found.detail),
                 StopKind::Promote => self.refuse_unmirrored(facts.link, &found),
             }
+        }
+        if kind == StopKind::FailOver {
+            self.warnings.extend(split_warning(facts.catalog, facts.link, mirrors.iter().copied()));
         }
         self.warnings.extend(assessed.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
         self.protection = Some(assessed.to_row(facts.link));

@@ -96,6 +96,13 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     );
     let cut = assessed.as_ref().and_then(|assessed| assessed.cut.as_ref());
     total.extend(cut.map(|cut| format!(" The result is {}.", cut.verdict())));
+    if operation.kind == OperationKind::Failover {
+        let stopped =
+            operation.topics.keys().filter_map(|topic| link.mirrors.get(topic)).map(|mirror| &**mirror);
+        total.extend(
+            protection::split_warning(catalog, link, stopped).map(|warning| format!(" Note that {warning}.")),
+        );
+    }
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
         let offsets = plural(deleted, "offset");
@@ -381,7 +388,7 @@ fn next_steps(
         ));
         return steps;
     }
-    if operation.kind == OperationKind::Failover && link.is_transactional() {
+    if operation.kind == OperationKind::Failover && link.uses_cut() {
         steps.push(format!("First {}.", protection::RESTART_ADVICE));
     }
     if operation.kind != OperationKind::Failback {

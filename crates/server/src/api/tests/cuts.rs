@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use catalog::cuts::{CutStep, Hold, Seal};
+use catalog::transactions::Companions;
 use catalog::{Action, Link};
 use operations::actions::link_deletion::force_delete;
 use serde_json::json;
@@ -14,8 +15,8 @@ const TOPICS: [&str; 2] = ["orders", "payments"];
 
 async fn sealed() -> TestNode {
     let node = TestNode::with_mirror().await;
-    let change = json!({"data": [{"name": Link::CONSISTENCY_KEY, "value": Link::TRANSACTIONAL}]});
-    assert!(node.put(&format!("{LINKS}/east-west/configs:alter"), change).await.status < 300);
+    let mut companions = Companions::default();
+    companions.join(&TOPICS.map(Into::into));
     for (round, topic) in (1..).zip(TOPICS) {
         node.add_running(topic).await;
         let link = node.link();
@@ -25,6 +26,8 @@ async fn sealed() -> TestNode {
         let changed = [(topic.into(), Default::default())].into();
         let seal = Seal { round, as_of_ms: 1, uncovered: Default::default(), changed };
         for step in [
+            CutStep::Enlist(vec![topic.into()]),
+            CutStep::Join(companions.clone()),
             CutStep::Reserve(vec![hold.staging_topic.clone()]),
             CutStep::Hold(vec![hold]),
             CutStep::Seal(seal),
@@ -96,7 +99,7 @@ async fn single_promotions_do_not_split_the_topics_of_a_transactional_link() {
         node.create_reverse_link("west-east").await;
         let path = format!("{MIRRORS}:{action}");
         let rows = node.post(&path, json!({"mirror_topic_names": ["orders", "unknown"]})).await.body;
-        assert_mentions(&rows["data"][0]["error_message"], "would split its transactions");
+        assert_mentions(&rows["data"][0]["error_message"], "belong together: 'orders', 'payments'");
         assert_mentions(&rows["data"][1]["error_message"], "no mirror topic 'unknown'");
         assert!(node.link().mirrors.values().all(|mirror| mirror.stop.is_none()));
         let rows = node.post(&path, json!({ "mirror_topic_names": TOPICS })).await.body;
@@ -105,12 +108,30 @@ async fn single_promotions_do_not_split_the_topics_of_a_transactional_link() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_refused_topic_keeps_a_transactional_link_together() {
+async fn a_failover_says_that_it_may_split_transactions_without_a_cut() {
+    let node = sealed().await;
+    node.set_config(Link::CONSISTENCY_KEY, Link::ORDERED).await;
+    node.add_running("plain").await;
+    let body = json!({"mirror_topic_names": ["orders", "plain"]});
+    let preview = node.post(&format!("{MIRRORS}:failover?validate_only=true"), body).await.body;
+    let warns =
+        [0, 1].map(|row| preview["data"][row]["warnings"].to_string().contains("may split transactions"));
+    assert_eq!(warns, [true, false], "{preview}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_refused_topic_keeps_its_companions() {
     let node = sealed().await;
     node.create_mirror("late").await;
+    let mut companions = node.link().transactions.companions.clone();
+    companions.join(&["late".into(), "orders".into()]);
+    for step in [CutStep::Enlist(vec!["late".into()]), CutStep::Join(companions)] {
+        let action = Action::AdvanceCuts { link: node.link().id.clone(), term: node.link().cuts.term, step };
+        node.api.consensus.submit(action).await.expect("accepted");
+    }
     let rows =
         node.post(&format!("{MIRRORS}:promote"), json!({"mirror_topic_name_pattern": ".*"})).await.body;
     assert_mentions(&rows["data"][0]["error_message"], "is not set up yet");
-    assert_mentions(&rows["data"][1]["error_message"], "would split its transactions");
+    assert_mentions(&rows["data"][1]["error_message"], "belong together: 'late', 'orders', 'payments'");
     assert!(node.link().mirrors.values().all(|mirror| mirror.stop.is_none()));
 }

@@ -120,6 +120,10 @@ async fn a_node_whose_clock_is_hours_ahead_writes_its_record_and_stages_its_cuts
     node.create_mirror("orders").await;
     node.wait_for(RECOVERY_RECORDS, |found| found["records"][0]["link_name"] == "east-west").await;
 
+    let step = catalog::cuts::CutStep::Enlist(vec!["orders".into()]);
+    let enlist =
+        catalog::Action::AdvanceCuts { link: node.link().id.clone(), term: node.link().cuts.term, step };
+    node.api.consensus.submit(enlist).await.expect("accepted");
     node.wait_for(MIRRORS, |_| node.link().has_cut()).await;
     node.east().write_until("orders", 0, 2 * RECORDS);
     let end = || node.west().with(|state| Some(state.partition("orders", 0)?.log.end()));

@@ -88,14 +88,6 @@ async fn an_alter_returns_the_configs_that_its_selection_has_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_warns_about_one_cut_for_every_topic() {
-    let node = TestNode::with_mirror().await;
-    let created = create_all(&node, "l", &[("failover.consistency", "transactional")]).await;
-    assert!(created["warnings"].to_string().contains("applications that share no topic"), "{created}");
-    assert_eq!(stored(&node, "l")["failover.consistency"], "transactional");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_topic_is_mirrored_again_when_an_update_selects_it_again() {
     let node = TestNode::with_link().await;
     let update = async |selection: Value| {

@@ -11,7 +11,7 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use serde_json::json;
 use test_registry::Flavor;
-use tests::kafka::client::{delete_records, delete_topic, write_key, write_keyed};
+use tests::kafka::client::{delete_records, delete_topic, write_key, write_keyed, write_transaction};
 use tests::kafka::secured::Authority;
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, WEST};
@@ -185,12 +185,17 @@ fn cause_a_schema_conflict(node: &Node) -> Result<[TestRegistry; 2]> {
 
 /// Creates a second link, whose paused mirror keeps a failover from landing on a cut.
 fn pause_a_transactional_mirror(node: &Node, clusters: &Clusters) -> Result<()> {
-    let consistency = "--config=failover.consistency=transactional";
-    node.cli(&["link", "create", "ledger", "--source", "east", "--destination", WEST, consistency])?;
+    node.cli(&["link", "create", "ledger", "--source", "east", "--destination", WEST])?;
     for topic in ["ledger-in", "ledger-out"] {
         clusters.create_topic(topic, 1, &[])?;
+        write_transaction(&clusters.east.bootstrap, topic, 0, &[b"booked"], 0)?;
         node.cli(&["mirror", "create", topic, "--link", "ledger"])?;
     }
+    wait_until("the link has met its transactions", LIMIT, || {
+        let link = node.get_json(&format!("/kafka/v3/clusters/{WEST}/links/ledger"))?;
+        ensure!(link["protection"]["cut"].is_object(), "{link:#}");
+        Ok(())
+    })?;
     wait_until("the mirror is paused", LIMIT, || {
         node.cli(&["mirror", "pause", "ledger-out", "--link", "ledger"]).map(drop)
     })

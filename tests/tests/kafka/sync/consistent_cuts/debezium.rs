@@ -22,7 +22,7 @@ use tests::verify::compare::Side;
 use tests::verify::image::LogImage;
 use tests::wait_until;
 
-use super::operator::{LIMIT, Operator, TRANSACTIONAL};
+use super::operator::{LIMIT, Operator};
 
 const GUIDE: &str = include_str!("../../../../../docs/change-data-capture.md");
 /// The names of the connectors, which are also the prefixes of their topics.
@@ -112,8 +112,7 @@ impl<'a> Shop<'a> {
             fs::write(parent.join(format!("{name}.conf")), format!("bootstrap.servers={bootstrap}\n"))?;
         }
         operator.run(&format!(
-            "link create {LINK} --source east --destination west --topics connect-*,{SHOP}*,{HEARTBEATS}.* \
-             --config failover.consistency={TRANSACTIONAL}"
+            "link create {LINK} --source east --destination west --topics connect-*,{SHOP}*,{HEARTBEATS}.*"
         ))?;
         Ok(Self { scenario, database, connect, operator, last_deleted: 0 })
     }
@@ -260,6 +259,8 @@ impl<'a> Shop<'a> {
         source.kill(1)?;
         worker.kill()?;
         self.node()?.resume()?;
+        let plan = self.node()?.cli(&["link", "failover", link, "--dry-run", "-o", "json"])?;
+        ensure!(plan.contains(&format!("source connectors '{SHOP}'")), "{plan}");
         let ends = self.scenario.directory().join(format!("{link}.json"));
         self.operator.run(&format!("link failover {link} --yes --wait=2m --ends {}", ends.display()))?;
         let ends: Value = serde_json::from_slice(&fs::read(ends)?)?;

@@ -4,6 +4,7 @@ mod application;
 mod cut_permissions;
 mod debezium;
 mod disasters;
+mod first_transaction;
 mod flink;
 mod interleaved;
 mod left_out;

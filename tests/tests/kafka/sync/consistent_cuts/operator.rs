@@ -22,11 +22,15 @@ impl Operator {
         self.fleet.any()?.cli(&line.split_whitespace().collect::<Vec<_>>()).map(drop)
     }
 
-    /// Creates a link for the topics and groups whose names begin with the link's.
+    /// Creates a link for the topics and groups whose names begin with the link's. `TRANSACTIONAL` is left to the
+    /// default.
     pub fn create_link(&self, link: &str, consistency: &str) -> Result<()> {
+        let setting = match consistency {
+            TRANSACTIONAL => String::new(),
+            other => format!("--config failover.consistency={other}"),
+        };
         self.run(&format!(
-            "link create {link} --source east --destination west --topics {link}* --groups {link}* \
-             --config failover.consistency={consistency}"
+            "link create {link} --source east --destination west --topics {link}* --groups {link}* {setting}"
         ))
     }
 

@@ -1,4 +1,6 @@
-//! Transactions with one batch in partition 0, on a cluster with one broker.
+//! Transactions with one batch in each of their partitions, on a cluster with one broker.
+
+use std::ops::Range;
 
 use anyhow::{Result, ensure};
 use harness::wait_until;
@@ -36,11 +38,17 @@ impl Client {
     }
 
     /// Opens a transaction with these records, and returns the request that commits it.
-    pub fn open_transaction(&mut self, id: &str, topic: &str, records: &[Record]) -> Result<EndTxnRequest> {
+    pub fn open_transaction(
+        &mut self,
+        id: &str,
+        (topic, partitions): (&str, Range<i32>),
+        records: &[Record],
+    ) -> Result<EndTxnRequest> {
         let identity = self.init_transactions(id)?;
         let id = TransactionalId(text(id));
-        let added =
-            AddPartitionsToTxnTopic::default().with_name(TopicName(text(topic))).with_partitions(vec![0]);
+        let added = AddPartitionsToTxnTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions(partitions.clone().collect());
         let add = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id.clone())
             .with_v3_and_below_producer_id(ProducerId(identity.producer_id))
@@ -51,7 +59,8 @@ impl Client {
             ensure!(result.partition_error_code == 0, "add {topic}: error {}", result.partition_error_code);
         }
         let batch = batch::write_with(batch::TRANSACTIONAL, records, identity);
-        self.send(topic, vec![PartitionProduceData::default().with_records(Some(batch))], Some(id.clone()))?;
+        let data = PartitionProduceData::default().with_records(Some(batch));
+        self.send(topic, partitions.map(|index| data.clone().with_index(index)).collect(), Some(id.clone()))?;
         Ok(EndTxnRequest::default()
             .with_transactional_id(id)
             .with_producer_id(ProducerId(identity.producer_id))

@@ -17,7 +17,7 @@ const AGE_MAX_SECONDS: f64 = 3.0;
 const COMMIT_DELAY_MAX_SECONDS: f64 = 5.0;
 
 const PARTITIONS: u32 = 500;
-const PARTITIONS_PER_REQUEST: usize = 25;
+const PARTITIONS_PER_TRANSACTION: usize = 25;
 /// Each partition gets one such batch a second, which makes 5 MB/s.
 const BATCH_RECORDS: usize = 10;
 const RECORD_BYTES: usize = 1_000;
@@ -48,7 +48,7 @@ impl CutBench {
         Ok(vec![
             at_most(
                 format!(
-                    "{REPLICAS} replicas: the cut's greatest age in {seconds} s, {PARTITIONS} partitions at 5 MB/s"
+                    "{REPLICAS} replicas: the cut's greatest age in {seconds} s, {PARTITIONS} transactional partitions at 5 MB/s"
                 ),
                 AGE_MAX_SECONDS,
                 percentile(&ages, 100.0),
@@ -71,14 +71,18 @@ impl CutBench {
         let mut mirror = self.clusters.destination.client()?;
         source.create_topic(TOPIC, 1)?;
         mirror.create_topic_on(TOPIC, 1, REPLICAS)?;
-        source.init_transactions("even")?;
         let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
-        let commit = source.open_transaction("even", TOPIC, &batch()?)?;
+        let first = source.open_transaction("even", (TOPIC, 0..1), &batch()?)?;
+        source.end_transaction(&first)?;
+        wait_until("the link has a cut", LIMIT, || cut_age_seconds(&node))?;
         sleep(STAGED_WITHIN);
-        let next_commit = source.open_transaction("odd", TOPIC, &batch()?)?;
+        let expected = mirror.end_offset_sum(TOPIC, 1)? + BATCH_RECORDS as i64;
+        let commit = source.open_transaction("even", (TOPIC, 0..1), &batch()?)?;
+        sleep(STAGED_WITHIN);
+        let next_commit = source.open_transaction("odd", (TOPIC, 0..1), &batch()?)?;
         let committed = Instant::now();
         source.end_transaction(&commit)?;
-        while mirror.end_offset_sum(TOPIC, 1)? < BATCH_RECORDS as i64 && committed.elapsed() < OPEN_FOR {
+        while mirror.end_offset_sum(TOPIC, 1)? < expected && committed.elapsed() < OPEN_FOR {
             sleep(TICK);
         }
         let delay = committed.elapsed();
@@ -95,13 +99,19 @@ impl CutBench {
         source.create_topic(TOPIC, PARTITIONS as i32)?;
         wait_until("the source has its logs", LIMIT, || source.await_leaders(TOPIC, PARTITIONS as i32))?;
         let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
+        let first = source.open_transaction(TOPIC, (TOPIC, 0..1), &batch()?)?;
+        source.end_transaction(&first)?;
+        wait_until("the link has a cut", LIMIT, || cut_age_seconds(&node))?;
         let planned = WARM_UP_SECONDS + seconds;
         let load = std::thread::spawn(move || {
             let started = Instant::now();
-            for number in (0..planned * PARTITIONS).step_by(PARTITIONS_PER_REQUEST) {
+            for number in (0..planned * PARTITIONS).step_by(PARTITIONS_PER_TRANSACTION) {
                 sleep((Duration::from_secs(number.into()) / PARTITIONS).saturating_sub(started.elapsed()));
                 let first = (number % PARTITIONS) as i32;
-                source.produce_to_each(TOPIC, first..first + PARTITIONS_PER_REQUEST as i32, &batch()?)?;
+                let partitions = first..first + PARTITIONS_PER_TRANSACTION as i32;
+                let commit =
+                    source.open_transaction(&format!("{TOPIC}-{first}"), (TOPIC, partitions), &batch()?)?;
+                source.end_transaction(&commit)?;
             }
             anyhow::Ok(started.elapsed().as_secs_f64())
         });

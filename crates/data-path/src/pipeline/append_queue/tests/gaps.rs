@@ -191,3 +191,30 @@ async fn filler_records_are_sent_as_batches_within_the_topic_limit() {
     assert_eq!(filled, 400);
     assert_eq!(w.send(), [500]);
 }
+
+#[tokio::test]
+async fn a_backlog_has_whole_gaps_and_ends_with_a_new_identity() {
+    let mut w = with_fill_method(GapFillMethod::Control(IDENTITY), Duration::ZERO).await;
+    w.queue.start.backlog_end = Some(105);
+    let gap = queue_gap(&mut w, 3).await;
+    assert_eq!(next(&mut w), Some((gap, IDENTITY)));
+    w.queue.on_gap_filled(Ok(()));
+    queue_gap(&mut w, 3).await;
+    assert!(next(&mut w).is_none());
+    assert_eq!(stop_of(&w), (&QueueStopReason::NeedsFillMethod, false));
+}
+
+#[tokio::test]
+async fn only_a_single_marker_before_a_batch_needs_no_read_of_the_log_end() {
+    for (offsets, has_batch, expected) in
+        [(1, true, true), (1, false, false), (2, true, false), (3, true, false)]
+    {
+        let mut w = with_fill_method(GapFillMethod::Control(IDENTITY), Duration::ZERO).await;
+        queue_gap(&mut w, offsets).await;
+        if has_batch {
+            w.enqueue(&[NOW_MS]).await;
+        }
+        next(&mut w).expect("a fill");
+        assert_eq!(w.queue.is_fill_checked_by_batch(), expected, "{offsets} {has_batch}");
+    }
+}

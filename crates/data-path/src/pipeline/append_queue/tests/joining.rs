@@ -249,6 +249,7 @@ impl ModelOwner {
             is_end_read_after_expiry: false,
             late_writes: LateWrites::NONE,
             early_fill: EarlyFill::Never,
+            backlog_end: None,
             guard_confirmed_at: Duration::ZERO,
         });
         Self { queue, has_lease, fed_to: position, in_flight: VecDeque::new() }

@@ -45,6 +45,7 @@ impl QueueFixture {
             is_end_read_after_expiry: expires_in.is_zero(),
             late_writes: LateWrites::NONE,
             early_fill: EarlyFill::Never,
+            backlog_end: None,
             guard_confirmed_at: Duration::ZERO,
         });
         let permit = SendPermit { has_lease: true, uptime: Duration::ZERO };
