@@ -111,6 +111,30 @@ async fn a_log_that_is_prepared_at_the_first_record_is_active_at_once() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_trim_is_durable_within_seconds_if_the_brokers_delete_topics() {
+    for deletes_topics in [true, false] {
+        let world = start("delete", &[50, 60]).await;
+        world.west.with(|state| {
+            (state.settings.has_log_directory, state.settings.delete_topic_enable) = (true, deletes_topics);
+            state.stop_saving_log_starts();
+        });
+        // The link reads the brokers' configs every minute.
+        tokio::time::sleep(65 * SECOND).await;
+        create(&world, false).await.expect("a plan");
+        world.until("the trim", 10 * SECOND, || world.is_caught_up() && log_start(&world, 1) == 60).await;
+        tokio::time::sleep(3 * SECOND).await;
+        assert_eq!(recorded(&world).display_status() == "ACTIVE", deletes_topics);
+        let has_scratch = world.west.with(|state| state.topics().any(|(name, _)| name.contains("trial")));
+        assert!(!has_scratch);
+        for broker in world.west.with(|state| state.live()) {
+            world.west.stop_broker(broker, broker::Stop::Crash);
+            world.west.start_broker(broker);
+        }
+        assert_eq!(log_start(&world, 1) == 60, deletes_topics);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn only_the_rest_is_filled_as_a_prefix() {
     for (policy, adopt, rest, expected_start) in [
         ("delete", false, 500, HIGH),

@@ -54,6 +54,8 @@ pub struct Settings {
     /// `log.cleaner.backoff.ms`.
     pub compaction_check_ms: i64,
     pub log_start_save_ms: i64,
+    /// True if each broker reports one log directory, whose log starts it saves when it deletes a partition.
+    pub has_log_directory: bool,
     /// True if `ApiVersions` lists `DescribeLogDirs`.
     pub offers_log_sizes: bool,
     pub groups: GroupSettings,
@@ -79,6 +81,7 @@ impl Settings {
             retention_check_ms: 300_000,
             compaction_check_ms: 15_000,
             log_start_save_ms: 60_000,
+            has_log_directory: false,
             offers_log_sizes: false,
             groups: GroupSettings::default(),
         }
@@ -411,7 +414,18 @@ impl State {
     pub fn delete_topic(&mut self, name: &str) -> Option<Topic> {
         self.groups.forget_topic(name);
         self.changed();
-        self.topics.remove(name).inspect(|topic| drop(self.topic_names.remove(&topic.id)))
+        let topic = self.topics.remove(name)?;
+        self.topic_names.remove(&topic.id);
+        if self.settings.has_log_directory {
+            // The replicas share one log here, so it counts as saved only if all of them have saved it.
+            let saving = Vec::from_iter(topic.partitions.iter().flat_map(|partition| &partition.replicas));
+            self.each_partition(|partition| {
+                if partition.replicas.iter().all(|replica| saving.contains(&replica)) {
+                    partition.log.save_start();
+                }
+            });
+        }
+        Some(topic)
     }
 
     /// # Errors

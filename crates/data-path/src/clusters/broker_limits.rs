@@ -13,8 +13,9 @@ const PRODUCER_EXPIRATION_KEY: &str = "producer.id.expiration.ms";
 const OLD_PRODUCER_EXPIRATION_KEY: &str = "transactional.id.expiration.ms";
 const REQUEST_BYTES_KEY: &str = "socket.request.max.bytes";
 const CHECKPOINT_KEY: &str = "log.flush.start.offset.checkpoint.interval.ms";
-const KEYS: [&str; 4] =
-    [PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY, REQUEST_BYTES_KEY, CHECKPOINT_KEY];
+const LOG_DIRS_KEY: &str = "log.dirs";
+const KEYS: [&str; 5] =
+    [PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY, REQUEST_BYTES_KEY, CHECKPOINT_KEY, LOG_DIRS_KEY];
 const CHECKPOINT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// The longest wait for broker configs. A dead broker must not delay the metadata refresh.
@@ -32,6 +33,8 @@ pub struct BrokerLimits {
     pub request_bytes_max: usize,
     /// The longest interval at which a broker checkpoints log start offsets, minus Kafka's default interval.
     pub checkpoint_excess: Duration,
+    /// True if every broker has Apache Kafka's checkpoint of log starts, and one log directory.
+    pub has_one_checkpoint: bool,
 }
 
 impl Default for BrokerLimits {
@@ -41,6 +44,7 @@ impl Default for BrokerLimits {
             producer_expiration_ms: kafka::api::producers::PRODUCER_ID_EXPIRATION_DEFAULT.as_millis() as i64,
             request_bytes_max: 100 * 1024 * 1024,
             checkpoint_excess: Duration::ZERO,
+            has_one_checkpoint: false,
         }
     }
 }
@@ -122,6 +126,13 @@ impl BrokerLimits {
                 .filter_map(|configs| configs.get(CHECKPOINT_KEY)?.parse().ok())
                 .max()
                 .map_or(Duration::ZERO, |ms| Duration::from_millis(ms).saturating_sub(CHECKPOINT_DEFAULT)),
+            has_one_checkpoint: !by_broker.is_empty()
+                && by_broker.values().all(|configs| {
+                    configs.contains_key(CHECKPOINT_KEY)
+                        && configs
+                            .get(LOG_DIRS_KEY)
+                            .is_some_and(|dirs| !dirs.is_empty() && !dirs.contains(','))
+                }),
         }
     }
 }
@@ -179,6 +190,18 @@ mod tests {
         let excess = |by_broker: ConfigsByBroker| reported(&by_broker).checkpoint_excess;
         assert_eq!(excess([(1, every("1000"))].into()), Duration::ZERO);
         assert_eq!(excess([(1, every("1000")), (2, every("300000"))].into()), Duration::from_secs(240));
+    }
+
+    #[test]
+    fn a_broker_with_two_log_directories_has_two_checkpoints() {
+        let with = |dirs: &str| {
+            BTreeMap::from(
+                [(CHECKPOINT_KEY, "60000"), (LOG_DIRS_KEY, dirs)]
+                    .map(|(key, value)| (key.to_owned(), value.to_owned())),
+            )
+        };
+        let has_one = |dirs| reported(&[(1, with("/a")), (2, with(dirs))].into()).has_one_checkpoint;
+        assert_eq!(["/b", "/b,/c", ""].map(has_one), [true, false, false]);
     }
 
     /// Kafka 2.8 to 3.3 expires producer state by `transactional.id.expiration.ms`. Assuming one day there

@@ -93,6 +93,7 @@ pub struct LinkClusters {
     staging: Client,
     pub(crate) source_probe: SourceProbe,
     pub readers: SharedSurvey,
+    pub(crate) log_start_saves: super::log_start_saves::LogStartSaves,
 }
 
 impl LinkClusters {
@@ -127,6 +128,7 @@ impl LinkClusters {
             is_standby: AtomicBool::new(false),
             source_probe: SourceProbe::default(),
             readers: SharedSurvey::default(),
+            log_start_saves: Default::default(),
         })
     }
 

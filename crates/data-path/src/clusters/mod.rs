@@ -26,6 +26,7 @@ pub mod link_clusters;
 pub mod log;
 pub mod log_offsets;
 pub mod log_sizes;
+pub mod log_start_saves;
 pub mod mirror_maker_topic;
 pub mod ownership;
 pub mod partition_leaders;

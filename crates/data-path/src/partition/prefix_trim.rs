@@ -9,6 +9,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use tokio::time::Instant;
 
+use crate::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
 use crate::partition::arguments::PartitionArguments;
@@ -29,6 +30,7 @@ const TRIM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// (`log.flush.start.offset.checkpoint.interval.ms`), so a broker crash cannot undo an older trim.
 pub const TRIM_SETTLES_AFTER: Duration = Duration::from_secs(70);
 
+#[derive(Clone, Copy)]
 struct Leader {
     broker: i32,
     leader_epoch: i32,
@@ -67,7 +69,13 @@ async fn trim_until_settled(
         }
         if ends.start_offset >= prefix.log_start {
             let held_for = age.observe(Trim { log_start: prefix.log_start, leader_epoch }, Instant::now());
-            if held_for >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
+            let scratch_topic = || format!("{TRIAL_TOPIC_PREFIX}{}-{}", key.link.0, catalog.node().0);
+            let is_durable = held_for >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
+                || (clusters.limits().has_one_checkpoint
+                    && Box::pin(save_now(&clusters, &mirror, leader, prefix.log_start, scratch_topic()))
+                        .await
+                        .is_some());
+            if is_durable
                 && (ReaderRisks { catalog: &*catalog, mirror: &key }).fillers_are_gone().await.is_ok()
             {
                 let settle = Action::SettlePrefix {
@@ -80,6 +88,29 @@ async fn trim_until_settled(
             }
         }
     }
+}
+
+/// Returns `Some` once every replica has saved the trim, without a wait for the brokers' own checkpoint.
+async fn save_now(
+    clusters: &LinkClusters,
+    TopicPartition { topic, partition }: &TopicPartition,
+    Leader { broker, leader_epoch }: Leader,
+    log_start: i64,
+    scratch_topic: String,
+) -> Option<()> {
+    let connection = clusters.destination().control(broker).await.ok().filter(|_| leader_epoch >= 0)?;
+    // The response waits until all live replicas have the log start.
+    offsets::delete_records(&connection, topic, *partition, log_start).await.ok()?;
+    let saved_by = clusters.log_start_saves.save(clusters.destination(), scratch_topic).await?;
+    // A crash of the leader meanwhile has changed the epoch.
+    let ends = offsets::log_ends(&connection, topic, *partition, leader_epoch).await.ok()?;
+    let metadata = clusters.metadata().destination;
+    let known = metadata.topics.get(&**topic)?.as_ref().ok()?.partitions.get(partition)?;
+    let has_saved = |replica| saved_by.contains(replica) && known.in_sync_replicas.contains(replica);
+    (ends.start_offset >= log_start
+        && known.leader_epoch == leader_epoch
+        && known.replicas.iter().all(has_saved))
+    .then_some(())
 }
 
 /// How often to check whether the mirror topic has its own cleanup policy back.

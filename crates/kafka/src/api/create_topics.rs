@@ -2,11 +2,13 @@
 //! next request. A controller creates 100 topics almost as fast as one, and a broker handles the requests of
 //! a connection one at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -110,6 +112,28 @@ pub async fn create(
     submit(client, topic, validate_only).await
 }
 
+/// Creates a topic with one partition on each of the brokers, and no further replica. Returns its id.
+///
+/// # Errors
+/// Returns [`TopicAdminError::Refused`] with the broker's reason.
+pub async fn create_on_each(
+    client: &Client,
+    topic: &str,
+    brokers: &BTreeSet<i32>,
+) -> Result<Uuid, TopicAdminError> {
+    let assignments = (0..).zip(brokers).map(|(index, broker)| {
+        CreatableReplicaAssignment::default()
+            .with_partition_index(index)
+            .with_broker_ids(vec![(*broker).into()])
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(topic))
+        .with_num_partitions(-1)
+        .with_replication_factor(BROKER_DEFAULT)
+        .with_assignments(assignments.collect());
+    Ok(submit(client, topic, false).await?.topic_id)
+}
+
 struct Creation {
     topic: CreatableTopic,
     validate_only: bool,
@@ -165,7 +189,7 @@ async fn send(client: Client, batch: Vec<Creation>) -> SharedResult<CreationResu
     let (default_factor, validate_only) =
         (default_replication_factor(&client).await?, batch[0].validate_only);
     let with_factor = |Creation { topic, .. }| match topic.replication_factor {
-        BROKER_DEFAULT => topic.with_replication_factor(default_factor),
+        BROKER_DEFAULT if topic.assignments.is_empty() => topic.with_replication_factor(default_factor),
         _ => topic,
     };
     let request = CreateTopicsRequest::default()

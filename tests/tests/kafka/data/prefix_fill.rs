@@ -73,7 +73,9 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
     Scenario::share("prefix-fill", |scenario| {
         let east = KafkaCluster::start(KafkaConfig::single("east", scenario.directory()))?;
         let forgetful = KafkaConfig::single(WEST, scenario.directory())
-            .property(LOG_START_NOT_CHECKPOINTED.0, LOG_START_NOT_CHECKPOINTED.1);
+            .property(LOG_START_NOT_CHECKPOINTED.0, LOG_START_NOT_CHECKPOINTED.1)
+            // The deletion of a scratch topic would save the trim.
+            .property("delete.topic.enable", "false");
         let mut west = KafkaCluster::start(forgetful)?;
         let mut rng = scenario.rng();
         let (load, starts) = prepare_source(scenario, &east, &mut rng)?;
@@ -120,6 +122,40 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
         wait_no_lag(&node, WEST, LINK, TOPIC)?;
         compare_what_is_left(&east, &west)?;
         check_state(&mut node, &east, &west)?;
+        node.sigterm()
+    });
+}
+
+#[test]
+fn an_active_mirror_keeps_its_trim_in_a_crash_without_any_periodic_checkpoint() {
+    Scenario::share("durable-trim", |scenario| {
+        let forgetful = KafkaConfig::single(WEST, scenario.directory())
+            .property(LOG_START_NOT_CHECKPOINTED.0, LOG_START_NOT_CHECKPOINTED.1);
+        let (east, mut west) =
+            KafkaCluster::start_both(KafkaConfig::single("east", scenario.directory()), forgetful)?;
+        create_topic(&east.bootstrap(), TOPIC, 1, &[])?;
+        write_records(&east.bootstrap(), TOPIC, 0, 100, Batching::Large)?;
+        delete_records(&east.bootstrap(), TOPIC, &[(0, 100)])?;
+        write_records(&east.bootstrap(), TOPIC, 0, 10, Batching::Large)?;
+        let mut node = Node::bootstrap("node-1", scenario.directory())?;
+        create_link(&node, &east, &west, LINK)?;
+        node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
+        let mut fixture = Fill {
+            west: RawReader::new(&west.bootstrap())?,
+            starts: [(0, 100)].into(),
+            kills_during_fill: 0,
+        };
+        fixture.wait_trimmed(&mut node, FILL_LIMIT)?;
+        let trimmed_at = Instant::now();
+        wait_status(&node, "ACTIVE", SETTLED_LIMIT)?;
+        scenario.note(&format!("the mirror is ACTIVE {:?} after its trim", trimmed_at.elapsed()));
+
+        node.pause()?;
+        west.kill(1)?;
+        west.restart(1)?;
+        let found = fixture.west.ends(TOPIC)?;
+        ensure!(fixture.untrimmed(&found).is_empty(), "the broker has lost the trim: {found:?}");
+        node.resume()?;
         node.sigterm()
     });
 }
