@@ -33,6 +33,8 @@ pub fn configure(options: &mut SimOptions) {
     options.topics = vec![topic(TOPIC), SourceTopic { compacted, ..topic(COMPACTED_TOPIC) }];
     // The compacted mirror then gets filler records and a cut, instead of markers.
     options.link_configs.insert("gap.fill.markers.max".to_owned(), "0".to_owned());
+    // Under that limit, a first copy would write tombstones into any hole, and this scene has no log cleaner to remove them.
+    options.link_configs.insert("gap.fill".to_owned(), "auto".to_owned());
     options.busy = BUSY;
     // A producer's last batch can follow the busy period by twice its pause, and the verifier must read after that.
     options.quiet = 3 * PRODUCER_PAUSE..=*options.quiet.end();
