@@ -112,7 +112,10 @@ fn places_with_io(src: &str) -> Vec<String> {
     for file in imports::files(in_workspace(src)) {
         for (number, line) in (1..).zip(read(&file).lines()) {
             // A method such as `awaits_preparation` is not the keyword, and the type of a point in time is no clock.
-            let line = line.replace(".awaits_", ".").replace("use tokio::time::Instant;", "");
+            let line = line
+                .replace(".awaits_", ".")
+                .replace(".awaited_", ".")
+                .replace("use tokio::time::Instant;", "");
             if !line.trim_start().starts_with("//") && signs.iter().any(|sign| line.contains(sign)) {
                 found.push(format!("{}:{number}", file.display()));
             }

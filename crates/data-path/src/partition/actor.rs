@@ -23,7 +23,6 @@ use crate::partition::prefix::Feed;
 use crate::partition::resume::task::{self, ResumeTask};
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::staged::StagedFeed;
-use crate::partition::transaction_gate::TransactionGate;
 use crate::partition::{
     cleaning, deleted_keys, error_policy, first_copy, leader, logging, prefix_trim, readers, tasks,
 };
@@ -32,6 +31,7 @@ use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStop
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
+use crate::pipeline::transaction_gate::TransactionGate;
 use crate::status::load::BrokerPair;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::{FillerKind, PartitionState};

@@ -12,6 +12,7 @@ mod deleted_keys;
 pub(crate) mod divergence;
 pub mod error_policy;
 pub mod first_copy;
+mod first_transaction;
 mod gaps;
 pub mod keyless;
 mod late_write;
@@ -30,7 +31,6 @@ mod resume_error;
 mod resume_point;
 mod staged;
 mod tasks;
-pub mod transaction_gate;
 mod trim_age;
 
 pub use actor::PartitionMirror;

@@ -21,6 +21,7 @@ mod marker_producers;
 pub mod memory;
 pub(crate) mod read_replicas;
 pub mod tombstone_guard;
+pub mod transaction_gate;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

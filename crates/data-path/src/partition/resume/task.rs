@@ -21,7 +21,7 @@ use crate::partition::resume::held;
 use crate::partition::resume_error::ResumeError;
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::{
-    cleaning, deleted_keys, gaps, keyless, message_size, readers, tasks, transaction_gate,
+    cleaning, deleted_keys, first_transaction, gaps, keyless, message_size, readers, tasks,
 };
 use crate::pipeline::Pipeline;
 use crate::pipeline::fetch_group::FetchGroup;
@@ -108,7 +108,7 @@ pub fn start(
                 let message = "this node no longer owns the partition under this assignment epoch".into();
                 return Err(ResumeError::Action(ErrorAction::Retry { message }));
             }
-            Box::pin(transaction_gate::pass(
+            Box::pin(first_transaction::pass(
                 &*catalog,
                 (mirror, context.producer),
                 &stats,

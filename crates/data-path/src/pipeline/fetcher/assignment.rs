@@ -11,10 +11,10 @@ use kafka::record::split::{SplitOptions, UnmirrorableBatch};
 use super::Continuity;
 use super::priority::CatchUp;
 use super::yielding::SourceGrowth;
-use crate::partition::transaction_gate::TransactionGate;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
 use crate::pipeline::tombstone_guard::TombstoneGuard;
+use crate::pipeline::transaction_gate::TransactionGate;
 use crate::status::registry::PartitionStats;
 use crate::throttle::link_pacer::Hurry;
 
