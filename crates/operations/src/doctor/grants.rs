@@ -155,7 +155,10 @@ pub fn printed_for_link(scope: &Scope<'_>, facts: &LinkFacts, coverage: Coverage
         Coverage::Missing => facts.source_groups.as_deref().unwrap_or_default(),
     };
     let back = reverse_link::expected(scope.catalog, scope.link);
-    let (forward, backward) = subjects(scope, &back, &facts.source, &facts.destination, groups);
+    let (mut forward, mut backward) = subjects(scope, &back, &facts.source, &facts.destination, groups);
+    // The whole script runs before the first record, and must still suffice at the first transaction.
+    forward.foresees_transactions = coverage == Coverage::All;
+    backward.foresees_transactions = coverage == Coverage::All;
     let mut source = Script::new(&facts.source, coverage);
     let mut destination = Script::new(&facts.destination, coverage);
     let needs = Needs::of_link(&forward);

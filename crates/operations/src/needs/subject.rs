@@ -60,6 +60,8 @@ pub struct Subject<'a> {
     pub changes_acls: bool,
     /// True if the catalog still has a write block on one of the topics at the destination, even a lifted one.
     pub had_write_block: bool,
+    /// True if the needs must also cover transactions that the link has not met yet.
+    pub foresees_transactions: bool,
 }
 
 impl<'a> Subject<'a> {
@@ -76,7 +78,12 @@ impl<'a> Subject<'a> {
             restored_groups: Vec::new(),
             changes_acls: false,
             had_write_block: false,
+            foresees_transactions: false,
         }
+    }
+
+    pub(super) fn uses_staging(&self) -> bool {
+        self.link.expects_staging() || (self.foresees_transactions && self.link.is_transactional())
     }
 
     pub(super) fn uses_markers(&self) -> bool {

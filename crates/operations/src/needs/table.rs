@@ -58,9 +58,9 @@ pub static RULES: &[Rule] = &[
         Source,
         NamedTopics(&["__transaction_state", "__consumer_offsets"]),
         &[Read, Describe],
-        "compute consistent cuts",
+        "compute consistent cuts, if a topic has transactions",
     )
-    .when(|subject| subject.link.expects_staging())
+    .when(|subject| subject.uses_staging())
     .required(&[Mirroring])
     .wanted(MIRRORS_AND_PROMOTION),
     grant(Source, Cluster, &[Describe], SYNC_ACLS)
@@ -130,10 +130,15 @@ pub static RULES: &[Rule] = &[
         .wanted(&[Mirroring]),
     grant(Destination, Cluster, &[Describe], "see other clients' writes, ACLs and SCRAM users")
         .wanted(&[Mirroring]),
-    grant(Destination, TopicPrefix(STAGING_PREFIX), OWN_TOPICS, "stage consistent cuts")
-        .when(|subject| subject.link.expects_staging())
-        .required(&[Mirroring])
-        .wanted(&[Creation, Reversal, Restore, Failover, Promotion]),
+    grant(
+        Destination,
+        TopicPrefix(STAGING_PREFIX),
+        OWN_TOPICS,
+        "stage consistent cuts, if a topic has transactions",
+    )
+    .when(|subject| subject.uses_staging())
+    .required(&[Mirroring])
+    .wanted(&[Creation, Reversal, Restore, Failover, Promotion]),
     grant(Destination, TopicPrefix(RECORD_PREFIX), OWN_TOPICS, "keep the recovery record")
         .when(|subject| subject.link.keeps_record())
         .wanted(MIRRORS),
