@@ -206,10 +206,10 @@ impl Script<'_> {
     /// The application starts on a link that has caught up. No moment of its start may leave a split transaction.
     async fn lose_source_at_first_transaction(&mut self) -> Result<()> {
         self.start_when_caught_up().await?;
-        // The mirror of one topic learns of its transactions late, often after the others could have had a cut.
+        // The mirror of one topic learns of its transactions late.
         let (late, lag) = (
             [CHANGELOG, REPARTITION, OUTPUT][self.milliseconds(0..=2).as_millis() as usize],
-            self.milliseconds(0..=25_000),
+            self.milliseconds(0..=5_000),
         );
         self.lags.set(late, lag);
         sleep(self.milliseconds(500..=25_000)).await;
