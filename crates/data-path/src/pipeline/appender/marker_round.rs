@@ -2,7 +2,8 @@
 //! ListOffsets request that confirms where the logs end.
 //!
 //! Markers are never resent. A response has one code for all markers of a partition, so only the log end proves that
-//! several were written. It proves that even if the response is lost. The round does not use the transaction coordinator, because a coordinator may write a marker twice.
+//! several were written. It proves that even if the response is lost. The round does not use the transaction
+//! coordinator, because a coordinator may write a marker twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
