@@ -206,15 +206,20 @@ async fn a_backlog_has_whole_gaps_and_ends_with_a_new_identity() {
 
 #[tokio::test]
 async fn only_a_single_marker_before_a_batch_needs_no_read_of_the_log_end() {
-    for (offsets, has_batch, expected) in
-        [(1, true, true), (1, false, false), (2, true, false), (3, true, false)]
-    {
+    for (offsets, has_batch, is_backlog, expected) in [
+        (1, true, false, true),
+        (1, false, false, false),
+        (2, true, false, false),
+        (3, true, false, false),
+        (3, true, true, false),
+    ] {
         let mut w = with_fill_method(GapFillMethod::Control(IDENTITY), Duration::ZERO).await;
+        w.queue.start.backlog_end = is_backlog.then_some(i64::MAX);
         queue_gap(&mut w, offsets).await;
         if has_batch {
             w.enqueue(&[NOW_MS]).await;
         }
         next(&mut w).expect("a fill");
-        assert_eq!(w.queue.is_fill_checked_by_batch(), expected, "{offsets} {has_batch}");
+        assert_eq!(w.queue.is_fill_checked_by_batch(), expected, "{offsets} {has_batch} {is_backlog}");
     }
 }
