@@ -9,12 +9,14 @@ use data_path::staging::lasting;
 use data_path::staging::leaders::Ends;
 use kafka::api::fetch::{FetchedPartition, TopicPartition};
 use kafka::record::batch::RawBatch;
-use kafka::record::coordinator_logs::{self, CONSUMER_OFFSETS, FormatError, OffsetCommit, TRANSACTION_STATE};
+use kafka::record::coordinator_logs::{
+    self, CONSUMER_OFFSETS, FormatError, OffsetCommit, TRANSACTION_STATE, TransactionState,
+};
 use kafka::record::records::{Record, Records, decompress};
 use kafka::record::transactional::{Role, roles};
 use settings::filters::Filters;
 
-use super::plan::{Commit, Planner};
+use super::plan::{Commit, Planner, describe_incomplete};
 
 /// The facts of one round that give the batches their meaning.
 pub struct Scan<'a> {
@@ -152,6 +154,45 @@ pub fn committed_topics(at: &TopicPartition, batch: &RawBatch) -> Result<BTreeSe
         Ok(())
     })?;
     Ok(topics)
+}
+
+/// Follows some producers through the end of one partition of `__transaction_state`.
+pub struct LastStates {
+    wanted: BTreeSet<i64>,
+    /// The planner has read the records from this offset on.
+    term_start: i64,
+    found: BTreeSet<i64>,
+    /// Their transactional ids whose last record is a PrepareCommit below `term_start`.
+    early_commits: BTreeSet<String>,
+}
+
+impl LastStates {
+    pub fn new(wanted: BTreeSet<i64>, term_start: i64) -> Self {
+        Self { wanted, term_start, found: BTreeSet::new(), early_commits: BTreeSet::new() }
+    }
+
+    pub fn add(&mut self, at: &TopicPartition, batch: &RawBatch) -> Result<(), String> {
+        each_record(batch, |record| {
+            let decoded = coordinator_logs::transaction_state(record.key.unwrap_or_default(), record.value);
+            let (id, state) = decoded.map_err(|error| unreadable(at, &error))?;
+            let producer = record.value.map(coordinator_logs::transaction_producer).transpose();
+            let producer = producer.map_err(|error| unreadable(at, &error))?;
+            self.early_commits.remove(id);
+            if let Some(producer) = producer.filter(|producer| self.wanted.contains(producer)) {
+                self.found.insert(producer);
+                if matches!(state, TransactionState::PrepareCommit { .. }) && record.offset < self.term_start
+                {
+                    self.early_commits.insert(id.to_owned());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the producers that have a record, and fails if one still completes a commit from before the term.
+    pub fn finish(self) -> Result<BTreeSet<i64>, String> {
+        self.early_commits.first().map_or(Ok(self.found), |id| Err(describe_incomplete(id)))
+    }
 }
 
 fn each_record(

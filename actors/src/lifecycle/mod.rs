@@ -10,6 +10,7 @@ pub mod link_operation;
 pub(crate) mod open_mirrors;
 pub mod preflight;
 pub mod rescue;
+pub mod single_replica;
 pub mod start_offset;
 pub(crate) mod stop;
 pub(crate) mod transactional_id_refresh;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::known_rules::{LinkRules, ProbeMemory};
 use super::ready_mirrors::ReadyMirrors;
+use crate::lifecycle::single_replica::CreatedTopic;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
@@ -49,6 +50,8 @@ pub struct SyncLocks {
     pub(crate) source_positions: Mutex<Option<Arc<Snapshot>>>,
     /// The offset up to which each mirror partition may follow its source's log start without a delay.
     pub(crate) cleared_starts: Mutex<BTreeMap<TopicPartition, i64>>,
+    /// The new topics for which a single replica has not been considered yet.
+    pub(crate) created_topics: Mutex<BTreeMap<Arc<str>, CreatedTopic>>,
 }
 
 impl SyncLocks {
@@ -70,6 +73,7 @@ impl SyncLocks {
             share_records: Mutex::default(),
             source_positions: Mutex::default(),
             cleared_starts: Mutex::default(),
+            created_topics: Mutex::default(),
         })
     }
 

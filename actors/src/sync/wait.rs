@@ -58,6 +58,7 @@ pub enum Wait {
         partition: u32,
     },
     Fillers(String),
+    Replicas,
     Cut {
         obstacle: Option<Arc<str>>,
     },
@@ -140,6 +141,7 @@ impl fmt::Display for Wait {
                 )
             }
             Self::CatchUp { message, .. } | Self::Fillers(message) => f.write_str(message),
+            Self::Replicas => f.write_str("the replicas that follow the first copy to be in sync"),
             Self::Cut { obstacle: None } => f.write_str("a current cut"),
             Self::Cut { obstacle: Some(obstacle) } => {
                 write!(f, "a current cut: {obstacle}; or set {}={}", Link::CONSISTENCY_KEY, Link::ORDERED)

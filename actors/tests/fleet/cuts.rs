@@ -295,6 +295,19 @@ async fn an_open_transaction_holds_back_only_its_partition() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_hanging_transaction_holds_back_neither_the_first_cut_nor_that_of_a_new_term() {
+    let world = start(2, Profile::default()).await;
+    world.until("the hold", 30 * SECOND, || link(&world).held_mirrors().next().is_some()).await;
+    open_transaction(&world, 7);
+    for end in [10, 20] {
+        world.write_once();
+        world.until("the other partition", 15 * SECOND, || world.mirror_end(1) == end).await;
+        begin_term(&world);
+    }
+    assert!(world.mirror_end(0) == 0 && link(&world).has_cut());
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_behind_it() {
     let world = start(1, Profile::default()).await;
     wait_for_cut(&world).await;

@@ -32,6 +32,7 @@ mod recovery_topic;
 mod redpanda_configs;
 mod restores;
 mod seeded;
+mod single_replica;
 mod size_limits;
 mod skipped_history;
 mod slow_nodes;

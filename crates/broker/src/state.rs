@@ -108,6 +108,8 @@ pub struct State {
     pub fetch_poll_pause_max_ms: i64,
     /// The offsets at which partitions will start when they are created.
     prepared: BTreeMap<(String, usize), i64>,
+    /// The times at which the new replicas of reassigned partitions are in sync.
+    pub(crate) catching_up: BTreeMap<(String, i32), i64>,
     pub(crate) sessions: BTreeMap<i32, Sessions>,
     pub transactions: Transactions,
     pub(crate) coordinator_timers: CoordinatorTimers,
@@ -153,6 +155,7 @@ impl State {
             topic_names: BTreeMap::new(),
             fetch_poll_pause_max_ms: 0,
             prepared: BTreeMap::new(),
+            catching_up: BTreeMap::new(),
             sessions: BTreeMap::new(),
             transactions: Transactions::default(),
             coordinator_timers: CoordinatorTimers::new(now_ms),
@@ -200,6 +203,7 @@ impl State {
             let expiration_ms = self.settings.producer_id_expiration_ms;
             self.each_partition(|partition| partition.log.producers.expire(now_ms, expiration_ms));
         }
+        self.complete_reassignments();
         self.run_coordinators();
     }
 

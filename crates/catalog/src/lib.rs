@@ -41,8 +41,8 @@ pub use model::{
     failback, fill, fillers, fleet, following, guests, hiding, history_skip, homes, latest, link_operation,
     manager, ordering, own_readers, ownership, persistent, positions, preparation, read_only, relays,
     replaced_configs, rescue, restored_offsets, revocations, risks, schema_scope, schemas, secret_keys,
-    share_groups, stop, stop_offsets, topic_checks, transactions, unfinished, upgrade, whereabouts,
-    write_blocks, writers,
+    share_groups, single_replica, stop, stop_offsets, topic_checks, transactions, unfinished, upgrade,
+    whereabouts, write_blocks, writers,
 };
 pub use persistent::{PersistentMap, PersistentSet};
 pub use placement::voters;

@@ -111,6 +111,10 @@ declare_keys! {
         /// `gap.fill=first-copy` also counts markers as slow if the gaps of a partition's backlog have more offsets
         /// than this.
         GAP_FILL_MARKERS_MAX = Key::integer("gap.fill.markers.max", 1_000_000, (0, i64::MAX)).live();
+        /// A new mirror topic has only one replica during its first copy if that saves at least this time, because its
+        /// markers then need no replication. The link is not PROTECTED until the other replicas are in sync. -1 turns
+        /// this off, also for a running copy.
+        GAP_FILL_SINGLE_REPLICA_MS = Key::integer(Link::SINGLE_REPLICA_KEY, HOUR_MS, (-1, i64::MAX)).live();
         /// The way to fill the offsets before a partition's first record while a group at the destination
         /// subscribes to the topic, or once the topic has been open to consumers. `auto` writes markers up to
         /// `gap.fill.markers.max`, and otherwise holds the partition. `record` accepts that consumers receive empty

@@ -32,7 +32,7 @@ use self::coverage::{CommitCoverage, add_name};
 use self::log::Log;
 pub use self::offsets::Commit;
 use self::offsets::Commits;
-pub use self::outcomes::describe_open;
+pub use self::outcomes::{describe_incomplete, describe_open};
 
 /// These first rounds can meet the markers of transactions that were prepared before the term.
 const WARM_UP_ROUNDS: u64 = 2;
@@ -340,10 +340,7 @@ impl Planner {
         if let Some(open) =
             self.pending.values().filter(is_overdue).find(|known| known.completed_round.is_none())
         {
-            return Some(format!(
-                "the source does not complete the commit of transactional id '{}'",
-                open.transactional_id
-            ));
+            return Some(describe_incomplete(&open.transactional_id));
         }
         if let Some(open) = self.consumed_open_transaction() {
             return Some(open);

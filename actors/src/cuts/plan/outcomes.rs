@@ -1,5 +1,7 @@
 //! Follows the transactions that were staged while they were open, until the mirrors have passed them.
 
+use std::collections::BTreeSet;
+
 use catalog::cuts::{AbortedPart, OPEN_TRANSACTION, Outcomes};
 use kafka::api::fetch::TopicPartition;
 
@@ -9,10 +11,16 @@ pub fn describe_open(at: &TopicPartition, offset: i64) -> String {
     format!("{OPEN_TRANSACTION} at offset {offset} of {}[{}] at the source", at.topic, at.partition)
 }
 
+pub fn describe_incomplete(transactional_id: &str) -> String {
+    format!("the source does not complete the commit of transactional id '{transactional_id}'")
+}
+
 impl Planner {
-    /// The first round must wait, because an open part can belong to a commit that was prepared before the term.
-    pub fn may_read_uncommitted(&self) -> bool {
-        self.round > 1
+    /// Returns the producers whose open parts could belong to a commit that was prepared before the term. Only the first
+    /// round has any, and it must not finish until `__transaction_state` has ruled that out.
+    pub fn unproven_producers(&self) -> BTreeSet<i64> {
+        let logs = self.logs.values().filter(|log| self.round == 1 && log.first_undecided().is_some());
+        logs.flat_map(|log| log.open.keys().copied()).collect()
     }
 
     /// Notes that the batches up to `end` will arrive without a list of aborted transactions.

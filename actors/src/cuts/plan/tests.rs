@@ -231,6 +231,7 @@ proptest! {
         let mut source = Source { dice, ..Source::default() };
         source.sweep(STATES, 10);
         let mut positions = source.sweep(STATES, pace);
+        let first_states = positions.clone();
         let (mut planner, mut missing, mut quiet_rounds) = (planner(|_| 0), None, 0);
         while quiet_rounds < 10 {
             quiet_rounds += usize::from(source.dice.is_empty());
@@ -238,7 +239,7 @@ proptest! {
             let [first, second, third] = [STATES, 0..OFFSETS + 1, STATES].map(|logs| source.sweep(logs, pace));
             for (log, end) in third.into_iter().chain(second) {
                 let mut from = positions.insert(log, end).unwrap_or(0);
-                let waits = log >= OFFSETS || !planner.may_read_uncommitted() || source.roll(3) == 1;
+                let waits = log >= OFFSETS || source.roll(3) == 1;
                 if !waits {
                     planner.on_uncommitted_read(&at(log), end as i64);
                     source.uncommitted.extend((from..end).map(|offset| (log, offset)));
@@ -257,6 +258,13 @@ proptest! {
                 (from..end).for_each(|offset| source.report(&mut planner, log, offset, Some(&offset) < first.get(&log)));
                 if log <= OFFSETS {
                     planner.advance(&at(log), end as i64);
+                }
+            }
+            // This stands for the search of the first round, which lets no commit from before the term stay incomplete.
+            for producer in planner.unproven_producers().into_iter().map(|id| id as usize) {
+                let log = STATES.start + producer;
+                while source.logs[log].len() == first_states[&log] && matches!(source.logs[log].last(), Some((Entry::Prepare, _))) {
+                    source.step(producer);
                 }
             }
             missing = planner.finish_round().unwrap().map(|complete_round| source.check(&planner, complete_round));

@@ -2,9 +2,11 @@
 //!
 //! - `start` checks the last seal against both clusters, and finds the first positions.
 //! - `read` fetches and stages the records of a round.
+//! - `past` searches the coordinators' logs for what happened before the term.
 //! - `seal` turns the planner's cut into a catalog command.
 //! - `unstaged` finds the transactions that reach the link's other mirrors.
 
+mod past;
 mod read;
 mod seal;
 mod start;
@@ -70,6 +72,8 @@ struct Term<'a> {
     source: Leaders,
     writer: Writer,
     planner: Mutex<Planner>,
+    /// The offsets of `__transaction_state` at which the planner has started.
+    first_states: Ends,
     /// The value of `SealedPartition::terms` in this term's seals, by source partition.
     terms: BTreeMap<TopicPartition, BTreeMap<i64, u64>>,
     /// The idle fetch connections, by source broker.
@@ -161,6 +165,7 @@ impl Term<'_> {
         let scan = Scan { first_sweep: &first_sweep, groups: &self.groups };
         self.read(&scan, third_sweep).await?;
         tokio::try_join!(biased; self.read(&scan, records), self.read(&scan, offsets))?;
+        self.rule_out_early_commits().await?;
         self.context.progress.lock().wait = None;
         self.planner.lock().finish_round()
     }

@@ -167,8 +167,7 @@ impl Term<'_> {
 
     /// No trim passes an open transaction, so one that hangs may fill only half of the staging topics.
     fn may_read_uncommitted(&self) -> bool {
-        self.planner.lock().may_read_uncommitted()
-            && self.writer.staged_bytes() < STAGING_MAX_BYTES.number(&self.context.link().configs) / 2
+        self.writer.staged_bytes() < STAGING_MAX_BYTES.number(&self.context.link().configs) / 2
     }
 
     /// Waits while the mirrors drain full staging topics. If they cannot, all mirrors go back to reading the source.

@@ -103,7 +103,8 @@ pub(super) async fn start<'a>(
     check_limits(context, link, &ends).await?;
     check_logs(context, number, &held, (&source, &destination), &ends).await?;
 
-    let mut positions = source.sweep(|at| &*at.topic == TRANSACTION_STATE).await?;
+    let first_states = source.sweep(|at| &*at.topic == TRANSACTION_STATE).await?;
+    let mut positions = first_states.clone();
     positions.extend(source.sweep(|at| &*at.topic == CONSUMER_OFFSETS).await?);
     let groups = OffsetSettings::of(&link.configs).map(|settings| settings.filters).unwrap_or_default();
     let baseline = baseline(context, &source, &groups, &held).await?;
@@ -148,7 +149,19 @@ pub(super) async fn start<'a>(
     planner.companions.retain(|topic| staged.contains(topic));
     let planner = Mutex::new(planner);
     let (connections, unstaged_ends) = Default::default();
-    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections, unstaged_ends })
+    Ok(Term {
+        context,
+        number,
+        held,
+        groups,
+        source,
+        writer,
+        planner,
+        first_states,
+        terms,
+        connections,
+        unstaged_ends,
+    })
 }
 
 /// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.

@@ -2,9 +2,9 @@
 //!
 //! A transaction can depend on any record that was written before it, so each seal waits until those mirrors have such
 //! records. They stop at a transaction of their own, which ends the term. The topics in which a transaction only commits
-//! offsets are named by the planner, or by `__consumer_offsets` if it was prepared before the term.
+//! offsets are named by the planner, or by `past` if it was prepared before the term.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,24 +14,13 @@ use catalog::transactions::Transactions;
 use catalog::{Link, MirrorTopic};
 use data_path::clusters::high_watermarks::TopicEnds;
 use data_path::clusters::log_offsets::OffsetKind;
-use data_path::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
-use data_path::staging::chunk::FETCH_BYTES;
-use data_path::staging::leaders::refusal;
-use data_path::support::concurrency::try_join_ordered;
-use kafka::api::fetch::{self, FetchLimits, Isolation, TopicPartition};
-use kafka::api::offsets;
-use kafka::record::batch;
-use kafka::record::coordinator_logs::CONSUMER_OFFSETS;
 use runtime::backoff::ExponentialBackoff;
 use tokio::time::{Instant, sleep};
 
 use super::Term;
-use crate::cuts::scan::committed_topics;
 use crate::sync::group_offsets::ordered::ends;
 use crate::sync::side::Side;
 
-/// Clients send a transaction's offsets just before they commit it. This also covers the clocks of two brokers.
-const COMMIT_LEAD_MS: i64 = 60_000;
 /// After this wait, the cuts advance without their promise.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// They regain it once the unstaged mirrors lag by less than this.
@@ -115,64 +104,5 @@ impl Term<'_> {
         }
         self.context.submit(self.number, CutStep::Enlist(names)).await?;
         std::future::pending().await
-    }
-
-    /// Returns the input topics of the transactions that were prepared before the term.
-    pub(super) async fn early_inputs(&self) -> Result<BTreeSet<Arc<str>>, String> {
-        let (link, commits) = (self.context.link(), self.planner.lock().early_commits().clone());
-        let has_unstaged = link.mirrors.values().any(|mirror| !mirror.is_fenced() && !link.stages(mirror));
-        let Some(oldest_ms) = commits.values().min().filter(|_| has_unstaged) else {
-            return Ok(BTreeSet::new());
-        };
-        let logs = self.source.sweep(|at| &*at.topic == CONSUMER_OFFSETS).await?;
-        let mut reads = Vec::new();
-        for (at, end) in &logs {
-            reads.push(self.read_inputs(at, oldest_ms - COMMIT_LEAD_MS, *end, &commits));
-        }
-        Ok(try_join_ordered(CONCURRENT_REQUESTS_MAX, reads).await?.into_iter().flatten().collect())
-    }
-
-    async fn read_inputs(
-        &self,
-        at: &TopicPartition,
-        from_ms: i64,
-        end: i64,
-        producers: &BTreeMap<i64, i64>,
-    ) -> Result<BTreeSet<Arc<str>>, String> {
-        let (mut topics, describe) = (BTreeSet::new(), |error| self.source.describe(&error));
-        if end == 0 {
-            return Ok(topics);
-        }
-        let broker = self.context.pipeline.clusters().source().dial_broker(self.source.leader(at));
-        let connection = broker.await.map_err(describe)?;
-        let start =
-            offsets::offset_at(&connection, &at.topic, at.partition, self.source.leader_epoch(at), from_ms);
-        let mut position = start.await.map_err(describe)?.unwrap_or(end);
-        let limits = FetchLimits {
-            wait_max_ms: 0,
-            min_bytes: 1,
-            isolation: Isolation::ReadUncommitted,
-            response_bytes_max: FETCH_BYTES as i32,
-            partition_bytes_max: FETCH_BYTES as i32,
-        };
-        while position < end {
-            let (from, wanted) = (position, [(at.clone(), self.source.position(at, position))].into());
-            for fetched in fetch::fetch_many(&connection, &wanted, limits).await.map_err(describe)? {
-                fetched.error.map_or(Ok(()), |code| Err(refusal("source", &at.topic, code, "READ")))?;
-                for batch in batch::all(&fetched.records) {
-                    position = position.max(batch.header.next_offset());
-                    if producers.contains_key(&batch.header.producer_id) && !batch.header.is_control() {
-                        topics.extend(committed_topics(at, &batch)?);
-                    }
-                }
-            }
-            if position == from {
-                return Err(format!(
-                    "the source returns no batch at offset {from} of {}[{}]",
-                    at.topic, at.partition
-                ));
-            }
-        }
-        Ok(topics)
     }
 }

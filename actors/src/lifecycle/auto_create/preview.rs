@@ -6,7 +6,7 @@ use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::auto_create::select_topics;
 use data_path::status::problem::{Problem, ProblemKind};
-use data_path::support::concurrency::together;
+use data_path::support::concurrency::{join_unordered, together};
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::log_dirs;
@@ -25,12 +25,16 @@ use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, Preflig
 
 const TIMED_OUT: &str = "the time limit of the plan has passed";
 
+const SAMPLES_AT_ONCE: usize = 4;
+
 /// A sentence for each source topic.
 pub type Reasons = BTreeMap<String, String>;
 
 #[derive(Debug, Default)]
 pub struct Preview {
     pub mirrors: Vec<MirrorPlan>,
+    /// The mirrors whose first copy would have one replica.
+    pub single_replicas: Vec<String>,
     pub skipped: Reasons,
     pub conflicts: Reasons,
     pub refused: Reasons,
@@ -68,6 +72,13 @@ pub fn read<'a>(
         if let Ok(Err(why)) = checked {
             preview.not_checked.values_mut().for_each(|reason| reason.clone_from(&why));
         }
+        let mut samples = Vec::new();
+        for plan in &mut preview.mirrors {
+            samples.push(plan.sample_for_single_replica(link, source, destination));
+        }
+        _ = timeout_at(deadline, join_unordered(SAMPLES_AT_ONCE, samples)).await;
+        let single = preview.mirrors.iter().filter(|plan| plan.wants_single_replica(link));
+        preview.single_replicas = single.map(|plan| plan.mirror_topic.clone()).collect();
         for of_broker in sizes {
             preview.add_sizes(of_broker.unwrap_or_else(|_| Err(TIMED_OUT.into())));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::{MirrorError, MirrorTopic};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
+use data_path::config::topic::durability;
 use data_path::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
 use kafka::api::offsets::LogEnds;
 use kafka::api::topics::{TopicAdminError, topic_configs};
@@ -14,6 +15,7 @@ use super::set::{SetResult, destination_metadata};
 use super::state::SetUp;
 use super::{SetupError, configs, take_over};
 use crate::lifecycle::empty_logs;
+use crate::lifecycle::single_replica::CreatedTopic;
 use crate::lifecycle::start_offset::CleanupPolicyMode;
 use crate::sync::context::LinkContext;
 use crate::sync::set_up_wait::SetUpWait;
@@ -38,7 +40,7 @@ pub(super) async fn choose_factors(context: &LinkContext, set: &mut [SetUp]) -> 
 }
 
 /// Creates the mirror's topic if it does not exist.
-pub(super) async fn create(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {
+pub(super) async fn create(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
     let mut mirror = match set_up.readings.policy_mode {
         CleanupPolicyMode::FromSource | CleanupPolicyMode::Reverted => MirrorTopic::clone(&set_up.mirror),
         CleanupPolicyMode::TemporaryDelete => {
@@ -47,7 +49,10 @@ pub(super) async fn create(context: &LinkContext, set_up: &SetUp) -> Result<(), 
     };
     mirror.replication_factor = mirror.replication_factor.or(set_up.readings.link_factor);
     match configs::create(context.clusters.destination(), &mirror, &configs::included(context), false).await {
-        Ok(_) => Ok(()),
+        Ok(_) => {
+            set_up.readings.is_created = true;
+            Ok(())
+        }
         Err(TopicAdminError::Refused { code, message }) => on_create_refused(code, &message, &mirror.name),
         Err(TopicAdminError::Failed(error)) => Err(error.into()),
     }
@@ -77,7 +82,12 @@ pub(super) async fn check(context: &LinkContext, set_up: &mut SetUp) -> Result<(
         return Err(SetUpWait::Log(why.to_owned()).into());
     }
     readings.logs = logs;
-    take_over::check_empty(mirror, &readings.logs)
+    take_over::check_empty(mirror, &readings.logs)?;
+    if readings.is_created && durability::replicas(&readings.topic) > 1 {
+        let created = CreatedTopic { source: readings.source.clone(), topic: readings.topic.clone() };
+        context.locks.created_topics.lock().insert(mirror.name.clone(), created);
+    }
+    Ok(())
 }
 
 /// Returns true if some logs do not look empty, and each of those ends where its directory was prepared.

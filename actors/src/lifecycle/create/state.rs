@@ -166,6 +166,8 @@ pub(super) struct Readings {
     /// True if the topic that a restore or a second preparation deletes still exists.
     pub has_former_topic: bool,
     pub link_factor: Option<i16>,
+    /// True if this attempt has created the topic.
+    pub is_created: bool,
     pub altered: Altered,
     pub producer: Option<ProducerIdentity>,
     pub measured_logs: Vec<SourceLog>,

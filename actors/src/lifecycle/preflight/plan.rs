@@ -51,7 +51,7 @@ pub struct MirrorPlan {
 }
 
 impl MirrorPlan {
-    pub(super) async fn sample_gaps(&mut self, source: &kafka::Client, destination: &kafka::Client) {
+    pub(crate) async fn sample_gaps(&mut self, source: &kafka::Client, destination: &kafka::Client) {
         self.gaps = gap_sample::estimate(source, destination, &self.source_topic, self.backlogs()).await;
     }
 

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::new_mirrors::SAMPLES_AT_ONCE;
 use super::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, deleted_offsets, readers};
 use crate::lifecycle::create::replicas::DescribedFactor;
+use crate::lifecycle::single_replica;
 
 /// This many validations fit into the one request that a new connection can send while the mutation quota is used up.
 const THROTTLED_SET_MAX: usize = 100;
@@ -87,7 +88,9 @@ impl MirrorPlanner {
             for (request, plan) in requests.iter().zip(&mut plans) {
                 if let Ok(plan) = plan
                     && plan.gaps.is_none()
-                    && (request.estimates_gaps || is_compacted(&plan.topic_configs))
+                    && (request.estimates_gaps
+                        || is_compacted(&plan.topic_configs)
+                        || plan.may_want_single_replica(link))
                 {
                     estimates.push(clients.estimate_gaps(plan, is_alone, until));
                 }
@@ -95,6 +98,8 @@ impl MirrorPlanner {
             join_unordered(SAMPLES_AT_ONCE, estimates).await;
             let mut forecasts = Vec::new();
             for plan in plans.iter_mut().flatten() {
+                plan.warnings
+                    .extend(plan.wants_single_replica(link).then(|| single_replica::announce("the topic")));
                 forecasts.push(async move {
                     readers::forecast(destination, survey, catalog, link, plan).await;
                     readers::forecast_first_copy(destination, survey, catalog, link, plan).await;

@@ -126,6 +126,7 @@ impl Promotion {
     pub fn check_catalog(&mut self, link: &Link, now_ms: i64) {
         let mirror = &self.mirror;
         self.waits.extend(fillers::wait_reason(mirror, now_ms).map(Wait::Fillers));
+        self.waits.extend(link.single_replicas.contains_key(&mirror.name).then_some(Wait::Replicas));
         let has_current_cut = link.cuts.obstacle.is_none()
             && mirror.cut.sealed.is_some()
             && mirror.stop.as_ref().is_some_and(|stop| link.cuts.as_of_ms >= stop.requested_at_ms);

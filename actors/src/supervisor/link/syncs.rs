@@ -21,6 +21,7 @@ use crate::lifecycle::link_operation::whereabouts::ClientWatch;
 use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
 use crate::lifecycle::open_mirrors::OpenMirrors;
 use crate::lifecycle::rescue::RescueTask;
+use crate::lifecycle::single_replica::SingleReplicaTask;
 use crate::lifecycle::stop::evidence::UpstreamWatch;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
@@ -76,6 +77,7 @@ impl LinkContext {
             self.rounds(|_| ReaderTask::default()),
             self.rounds(|_| HidingTask::default()),
             self.rounds(|_| OpenMirrors),
+            self.rounds(|_| SingleReplicaTask::default()),
             self.rounds(AutoCreate::new),
             self.rounds(|_| DeletedTopics::default()),
             self.rounds(|_| OffsetRestore::default()),

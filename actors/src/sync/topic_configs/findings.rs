@@ -41,6 +41,8 @@ pub(super) fn check(
     next: NextStep,
 ) -> Option<TopicCheck> {
     let (actual, layout) = &reading.destination;
+    // Staging topics and failbacks copy this layout. The single replica is a risk of its own.
+    let layout = &link.single_replicas.get(&mirror.name).map_or(*layout, |single| single.intended(*layout));
     let wanted = reading.source.as_ref().map(|(values, _)| values);
     let source = reading.source.as_ref().map(|(_, layout)| *layout).or(mirror.facts.source);
     let compared = foreign::compare(mirror, include, wanted, actual, next == NextStep::Sync);

@@ -251,6 +251,7 @@ impl ConfigSyncRound<'_> {
         delay::apply(&link, mirror, &mut source_configs);
         let mut changes = changes(self.synced(), &source_configs, &destination_configs);
         let minimum = durability::raised_minimum(self.include, mirror, layouts[0], layouts[1]);
+        let minimum = minimum.filter(|_| !link.single_replicas.contains_key(&mirror.name));
         changes.extend(minimum.map(|raised| (durability::MIN_IN_SYNC.to_owned(), Some(raised.to_string()))));
         let is_sync = matches!(self.writer, SyncWriter::Sync(_));
         if is_sync {

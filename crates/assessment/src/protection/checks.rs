@@ -84,6 +84,7 @@ const CHECKS: &[Check] = &[
     Check::Link(Span::Mirroring, |facts| all(applications::offsets_age(facts).1)),
     Check::Link(Span::Mirroring, |facts| all(link::not_checked(facts))),
     Check::Running(mirror::of_running),
+    Check::Running(|facts, mirror| all(mirror::single_replica(facts.link, mirror))),
     Check::Running(|facts, mirror| all(delay::of_running(facts.link, mirror))),
     Check::Running(|facts, mirror| all(transactions::of_mirror(facts, mirror))),
     Check::Running(|facts, mirror| all(standbys::moved_clients(facts, mirror))),

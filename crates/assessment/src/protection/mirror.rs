@@ -5,6 +5,7 @@ use api_model::ProblemKind::{self, *};
 use catalog::hiding::Hiding;
 use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
+use catalog::single_replica::ReplicaPhase;
 use catalog::stop::{RemarkSubject, Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Feature, Link, MirrorError, MirrorStatus, MirrorTopic};
@@ -79,6 +80,20 @@ pub(super) fn of_running(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding>
     found
 }
 
+pub(super) fn single_replica(link: &Link, mirror: &MirrorTopic) -> Option<Finding> {
+    let single = link.single_replicas.get(&mirror.name)?;
+    let (factor, is_adding) = (single.factor(), single.phase == ReplicaPhase::Adding || mirror.is_fenced());
+    let detail = match is_adding {
+        true => format!(
+            "the first copy had one replica, and Lockstep is adding the others until {factor} are in sync"
+        ),
+        false => format!(
+            "the first copy has one replica, and Lockstep raises that to {factor} when it has caught up"
+        ),
+    };
+    Some(Finding::new(FewerReplicas, detail))
+}
+
 /// A prefix gets only markers until its mirror asks to be hidden, unless the link or an older node does without that.
 fn may_have_prefix_fillers(facts: Facts<'_>, mirror: &MirrorTopic) -> bool {
     mirror.hiding.as_ref().is_some_and(|hiding| *hiding != Hiding::Over)
@@ -144,10 +159,12 @@ pub(super) fn failure(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapsho
 }
 
 /// The result of a link has only a notice for a topic that the source had deleted.
-pub(super) fn of_result(_: Facts<'_>, Outcome { stopped, operation }: Outcome<'_>) -> Vec<Finding> {
+pub(super) fn of_result(facts: Facts<'_>, Outcome { stopped, operation }: Outcome<'_>) -> Vec<Finding> {
     let mirrors = stopped.iter().filter(|mirror| operation.is_none() || !mirror.is_routinely_deleted());
     let own = |mirror: &&MirrorTopic| {
-        Some(checks::of_topic(&mirror.name, of_stopped(mirror, completed_stop(mirror)?)))
+        let mut found = of_stopped(mirror, completed_stop(mirror)?);
+        found.extend(single_replica(facts.link, mirror));
+        Some(checks::of_topic(&mirror.name, found))
     };
     mirrors.filter_map(own).flatten().collect()
 }

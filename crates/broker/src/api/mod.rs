@@ -6,6 +6,7 @@
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
+mod alter_partition_reassignments;
 pub(crate) mod api_versions;
 mod create_acls;
 mod create_partitions;
@@ -190,6 +191,7 @@ pub(crate) const APIS: &[Api] = &[
     api::<alter_configs::AlterConfigs>(ApiKey::AlterConfigs),
     api::<create_partitions::CreatePartitions>(ApiKey::CreatePartitions),
     api::<incremental_alter_configs::IncrementalAlterConfigs>(ApiKey::IncrementalAlterConfigs),
+    api::<alter_partition_reassignments::AlterPartitionReassignments>(ApiKey::AlterPartitionReassignments),
     api::<describe_cluster::DescribeCluster>(ApiKey::DescribeCluster),
     api::<describe_log_dirs::DescribeLogDirs>(ApiKey::DescribeLogDirs),
     api::<describe_producers::DescribeProducers>(ApiKey::DescribeProducers),

@@ -151,6 +151,7 @@ impl<'a> Access<'a> {
             ApiKey::AddPartitionsToTxn => self.apply(request, others::add_partitions_to_txn),
             ApiKey::EndTxn => self.apply(request, others::end_txn),
             ApiKey::WriteTxnMarkers => self.apply(request, others::write_txn_markers),
+            ApiKey::AlterPartitionReassignments => self.apply(request, others::reassign),
             ApiKey::DescribeAcls => self.apply(request, others::describe_acls),
             ApiKey::CreateAcls => self.apply(request, others::create_acls),
             ApiKey::DeleteAcls => self.apply(request, others::delete_acls),

@@ -14,9 +14,10 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterConfigsRequest, AlterConfigsResponse,
-    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreateAclsRequest,
+    CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
     InitProducerIdResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchRequest, OffsetFetchResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -261,6 +262,16 @@ pub(super) fn describe_acls(
         return Decision::Allow;
     }
     Decision::Refuse(DescribeAclsResponse::default().with_error_code(denial(CLUSTER)))
+}
+
+pub(super) fn reassign(
+    access: &Access<'_>,
+    _: &mut AlterPartitionReassignmentsRequest,
+) -> Decision<AlterPartitionReassignmentsResponse> {
+    if access.on_cluster(ALTER) {
+        return Decision::Allow;
+    }
+    Decision::Refuse(AlterPartitionReassignmentsResponse::default().with_error_code(denial(CLUSTER)))
 }
 
 pub(super) fn create_acls(

@@ -308,6 +308,10 @@ impl Catalog {
             Action::RecordJumps { link, jumps } => self.record_jumps(&link, jumps, at_ms),
             Action::RequestRescue { link, command } => self.request_rescue(&link, command, cause),
             Action::AdvanceRescue { link, number, step } => self.advance_rescue(&link, number, step, at_ms),
+            Action::AdvanceSingleReplica { mirror: MirrorKey { link, topic }, step } => {
+                let has_changed = self.link_mut(&link)?.advance_single_replica(topic, step);
+                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
+            }
             Action::RecordTransactions { mirror, producer } => self.record_transactions(&mirror, producer),
             Action::KeepUsers { link, users } => Ok(self.link_mut(&link)?.keep_users(users)),
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),

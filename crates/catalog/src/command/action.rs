@@ -726,6 +726,11 @@ pub enum Action {
         mirror: MirrorKey,
         producer: ProducerIdentity,
     },
+    /// Changes the record of a topic that has one replica for its first copy. A step that does not fit changes nothing.
+    AdvanceSingleReplica {
+        mirror: MirrorKey,
+        step: crate::single_replica::ReplicaStep,
+    },
 }
 
 impl Action {

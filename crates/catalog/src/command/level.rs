@@ -38,6 +38,7 @@ impl Action {
             | Self::RequestRescue { .. }
             | Self::AdvanceRescue { .. }
             | Self::RecordTransactions { .. }
+            | Self::AdvanceSingleReplica { .. }
             | Self::AdvanceCuts {
                 step: CutStep::Enlist(_) | CutStep::Admit(_) | CutStep::Unchecked(_) | CutStep::Join(_),
                 ..
@@ -57,6 +58,7 @@ impl Action {
 fn has_key_of_safe_defaults(configs: &BTreeMap<String, String>) -> bool {
     configs.contains_key(Link::BLOCK_WRITES_KEY)
         || configs.contains_key(Link::DELETION_DELAY_KEY)
+        || configs.contains_key(Link::SINGLE_REPLICA_KEY)
         || configs.get(Link::LOG_START_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case(DELAYED))
 }
 

@@ -67,6 +67,7 @@ pub struct Link {
     /// The opposite link's mirrors that a carried group waits for. A group without an entry waits for all of them.
     pub awaited_topics: crate::link_operation::AwaitedTopics,
     pub transactions: crate::transactions::LinkTransactions,
+    pub single_replicas: crate::single_replica::SingleReplicas,
 }
 
 impl Link {

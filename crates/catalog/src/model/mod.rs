@@ -84,6 +84,7 @@ pub mod schema_scope;
 pub mod schemas;
 pub mod secret_keys;
 pub mod share_groups;
+pub mod single_replica;
 pub mod stop;
 pub mod stop_offsets;
 pub mod topic_checks;

@@ -180,7 +180,7 @@ table! {
         "A mirror has fewer replicas than its source or than its min.insync.replicas, or it lacks its source's \
          min.insync.replicas on a link that does not copy that config.",
         "The loss of a broker at the destination can lose records.",
-        "Add replicas with kafka-reassign-partitions.sh. To copy min.insync.replicas, add others to the link's \
+        "Wait if Lockstep adds the replicas after a first copy. Otherwise add them with kafka-reassign-partitions.sh. To copy min.insync.replicas, add others to the link's \
          topic.config.sync.include. To accept fewer replicas, set its mirror.replication.factor to their number. \
          Set it to 1 for a destination that keeps its records in shared storage, such as AutoMQ.";
     WritesDenied(Error, Incomplete) in WritesDenied:

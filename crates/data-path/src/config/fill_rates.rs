@@ -95,6 +95,15 @@ impl GapEstimate {
         }
     }
 
+    /// Returns the time by which the followers of a topic with this many replicas prolong the markers.
+    pub fn follower_time(&self, replicas: u32) -> Duration {
+        whole_seconds(
+            self.marker_time.as_secs_f64()
+                * FOLLOWER_SHARE_OF_MARKERS
+                * f64::from(replicas.saturating_sub(1)),
+        )
+    }
+
     pub fn is_cleaner_faster(&self) -> bool {
         self.cleaner_time < self.marker_time
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use catalog::Prefix;
 use kafka::api::fetch::TopicPartition;
-use kafka::record::split::SplitOptions;
+use kafka::record::split::{PadFillers, Padding, SplitOptions};
 use uuid::Uuid;
 
 use crate::partition::prefix::{self, Feed};
@@ -65,17 +65,20 @@ impl ResumePoint {
 
     pub fn split_options(&self) -> SplitOptions {
         let limits = self.queue_start.batch_bytes;
-        let padded_bytes_max = match self.queue_start.fill_method {
-            // The limit for coalesced batches also follows the request size limit, and shrinks after a rejection.
-            GapFillMethod::Cleaner { batch_bytes_max } if limits.coalesced_max > 0 => {
-                Some(batch_bytes_max.min(limits.coalesced_max))
+        // The limit for coalesced batches also follows the request size limit, and shrinks after a rejection.
+        let limit = if limits.coalesced_max > 0 { limits.coalesced_max } else { limits.max };
+        let pad =
+            |fillers, bytes_max: usize| Some(Padding { fillers, batch_bytes_max: bytes_max.min(limit) });
+        let padding = match self.queue_start.fill_method {
+            GapFillMethod::Cleaner { batch_bytes_max } => pad(PadFillers::Cleaner, batch_bytes_max),
+            GapFillMethod::Record { batch_bytes_max, is_compacted } => {
+                pad(PadFillers::Record { is_compacted }, batch_bytes_max)
             }
-            GapFillMethod::Cleaner { batch_bytes_max } => Some(batch_bytes_max.min(limits.max)),
             _ => None,
         };
         SplitOptions {
             keyless_below: self.keyless_below,
-            padded_bytes_max,
+            padding,
             gaps_max: None,
             stops_at_prefix_fillers: true,
         }

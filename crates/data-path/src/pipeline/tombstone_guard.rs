@@ -97,7 +97,7 @@ impl TombstoneGuard {
             return Some(split);
         }
         // A padded batch hides its gaps.
-        let options = SplitOptions { padded_bytes_max: None, ..fetched.options };
+        let options = SplitOptions { padding: None, ..fetched.options };
         let mut plain = split::split_with(fetched.records, fetched.from, fetched.aborted.to_vec(), options);
         let plain_end = plain.pieces.last().map(Piece::next_offset);
         if open.is_some() {

@@ -14,6 +14,7 @@ pub mod log_dirs;
 pub mod offsets;
 pub mod produce;
 pub mod producers;
+pub mod reassignments;
 pub mod share_groups;
 pub mod shared_fetch;
 mod streams_groups;

@@ -43,6 +43,7 @@ static SPOKEN: &[&Api] = &[
     &sasl::AUTHENTICATE,
     &topics::CREATE_PARTITIONS,
     &alter_configs::INCREMENTAL_ALTER_CONFIGS,
+    &super::reassignments::ALTER_PARTITION_REASSIGNMENTS,
     &producers::DESCRIBE_PRODUCERS,
     &subscriptions::DESCRIBE_GROUPS,
     &subscriptions::CONSUMER_GROUP_DESCRIBE,

@@ -68,7 +68,7 @@ pub fn first_in(batch: &RawBatch) -> Result<Option<i64>, String> {
 /// Returns the offset of the batch's first real record from `offset` on. Returns `offset` if the batch has no fillers to
 /// skip or cannot be read.
 pub fn skip_fillers(batch: &RawBatch, offset: i64) -> i64 {
-    let found = first_matching(batch, |record| record.offset >= offset && !is_cleaner_filler(record));
+    let found = first_matching(batch, |record| record.offset >= offset && !filler::is_filler(record));
     found.ok().flatten().unwrap_or(offset)
 }
 

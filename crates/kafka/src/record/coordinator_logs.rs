@@ -69,6 +69,14 @@ pub fn transaction_state<'a>(
     Ok((id, state))
 }
 
+/// Returns the producer id in a value of `__transaction_state`.
+///
+/// # Errors
+/// Fails if the value has another format.
+pub fn transaction_producer(value: &[u8]) -> Result<i64, FormatError> {
+    Ok(Fields::new(value, Some(1))?.up_to_version(1)?.rest.try_get_i64()?)
+}
+
 /// Returns `None` for the other records of a group, such as its members.
 ///
 /// # Errors

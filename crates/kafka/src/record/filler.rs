@@ -5,7 +5,7 @@
 //! trimmed, and their header has a null value. Gap fillers stay in the log, and their header has an empty value.
 
 use std::io::{Read, Write};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
@@ -109,13 +109,18 @@ pub(super) fn repeat_record(header: &BatchHeader, body: &[u8]) -> RawBatch {
     build_batch(&BatchHeader { attributes: header.attributes | GZIP, ..*header }, &gzip(&encoded))
 }
 
-/// Returns true if the batch consists of gap fillers. Only the first record is checked, because a filler shares a
-/// batch with real records only if it has the key of one.
+/// Returns true if the batch consists of gap fillers.
 pub fn is_gap_filler(batch: &RawBatch) -> bool {
     let Ok(encoded) = records::decompress(batch) else { return false };
     let Ok(mut records) = Records::new(&batch.header, &encoded) else { return false };
-    let Some(Ok(first)) = records.next() else { return false };
-    is_filler(&first) && first.key.is_none_or(is_reserved_key)
+    batch.header.record_count > 0
+        && records.all(|record| record.is_ok_and(|it| is_filler(&it) && it.key.is_none_or(is_reserved_key)))
+}
+
+/// Returns true if these are the key, the value and the headers of a filler of `gap.fill=record`.
+pub fn is_gap_body(body: &[u8]) -> bool {
+    static BODIES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| [false, true].map(gap_body));
+    BODIES.iter().any(|filler| filler == body)
 }
 
 /// Returns true if the batch consists of prefix fillers. The header rules out nearly every other batch, and only the
@@ -148,7 +153,7 @@ pub(super) fn is_filler(record: &Record<'_>) -> bool {
 }
 
 /// Encodes the key, the value and the headers of a gap filler.
-fn gap_body(is_compacted: bool) -> Vec<u8> {
+pub(super) fn gap_body(is_compacted: bool) -> Vec<u8> {
     let mut body = body(is_compacted, 1);
     put_text(&mut body, GAP_KEY);
     put_text(&mut body, "");

@@ -1,4 +1,5 @@
-//! Builds padded batches, in which the gap before each record is filled with tombstones of that record's key.
+//! Builds padded batches, in which fillers take the gap before each record. Cleaner fillers are tombstones of that
+//! record's key.
 //!
 //! A record and its fillers always share a batch. A broker appends a batch as a whole, so no stop can leave a filler
 //! that deletes a key. A gap that does not fit into its record's batch remains a gap.
@@ -27,8 +28,24 @@ const ABSORBED_BYTES_MAX: usize = 16 * 1024;
 /// The limit for the uncompressed bytes from one fetched partition. It bounds the time for which a fetcher is busy.
 const UNCOMPRESSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
+/// How short gaps are padded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Padding {
+    pub fillers: PadFillers,
+    pub batch_bytes_max: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PadFillers {
+    /// The tombstones of `gap.fill=cleaner`.
+    Cleaner,
+    /// The empty records of `gap.fill=record`.
+    Record { is_compacted: bool },
+}
+
 /// Turns the batches and gaps of one fetched partition into pieces.
 pub(super) struct Padder {
+    fillers: PadFillers,
     pieces: Vec<Piece>,
     open: Option<OpenBatch>,
     /// The offsets after the last record. The range is empty if no gap follows that record.
@@ -63,8 +80,13 @@ struct StagedRecord {
 
 impl Padder {
     /// Starts at `position`. The padder is full once its new batches take `memory_bytes_max`.
-    pub fn new(position: i64, batch_bytes_max: usize, memory_bytes_max: usize) -> Self {
+    pub fn new(
+        position: i64,
+        Padding { fillers, batch_bytes_max }: Padding,
+        memory_bytes_max: usize,
+    ) -> Self {
         Self {
+            fillers,
             pieces: Vec::new(),
             open: None,
             gap: Gap::removed(position, position, -1),
@@ -93,8 +115,11 @@ impl Padder {
         let header = batch.header;
         let is_absorbed = batch.size_bytes() <= ABSORBED_BYTES_MAX
             && self.open.as_ref().is_some_and(|open| open.accepts(&header) && open.has_fillers());
-        if is_raw && self.gap.offsets() == 0 && !is_absorbed {
-            self.close_batch()?;
+        // Empty records need no record behind them, so their own batch is cheaper than encoding a large one again.
+        let is_padded = self.gap.offsets() > 0
+            && (self.fillers == PadFillers::Cleaner || batch.size_bytes() <= ABSORBED_BYTES_MAX);
+        if is_raw && !is_padded && !is_absorbed {
+            self.close_gap()?;
             self.pieces.push(Piece::Batch(batch, AppendPath::Raw));
             self.continue_at(header.next_offset());
             return Ok(());
@@ -121,11 +146,19 @@ impl Padder {
 
     fn add_record(&mut self, source: &BatchHeader, record: &Record<'_>) -> Result<(), String> {
         self.extend_gap(record.offset, source.max_timestamp);
-        let (key, record_bytes) = (record.key.unwrap_or_default(), RECORD_OVERHEAD_BYTES + record.body.len());
+        let (key, can_pad) = match self.fillers {
+            PadFillers::Cleaner => {
+                (record.key.unwrap_or_default(), !record.key.is_none_or(filler::is_reserved_key))
+            }
+            PadFillers::Record { is_compacted } => {
+                (if is_compacted { filler::GAP_KEY.as_bytes() } else { &[] }, true)
+            }
+        };
+        let record_bytes = RECORD_OVERHEAD_BYTES + record.body.len();
         let fillers = usize::try_from(self.gap.offsets()).unwrap_or(usize::MAX);
         let mut fillers_bytes = fillers.saturating_mul(cleaner_filler::bytes_max(key));
         let room = FILLERS_BYTES_MAX.min(self.batch_bytes_max.saturating_sub(record_bytes));
-        if fillers > 0 && (fillers_bytes > room || record.key.is_none_or(filler::is_reserved_key)) {
+        if fillers > 0 && (fillers_bytes > room || !can_pad) {
             self.close_gap()?;
             fillers_bytes = 0;
         }
@@ -164,7 +197,7 @@ impl Padder {
     /// A batch that cannot be built stays open, so that no piece can follow it.
     fn close_batch(&mut self) -> Result<(), String> {
         let Some(open) = &self.open else { return Ok(()) };
-        let padded = open.build()?;
+        let padded = open.build(self.fillers)?;
         self.uncompressed_bytes_left = self.uncompressed_bytes_left.saturating_sub(open.bytes);
         self.open = None;
         self.push(Piece::Padded(padded));
@@ -208,7 +241,7 @@ impl OpenBatch {
         self.staged.len() - bytes.len()..self.staged.len()
     }
 
-    fn build(&self) -> Result<PaddedBatch, String> {
+    fn build(&self, fillers: PadFillers) -> Result<PaddedBatch, String> {
         let max_timestamp = self.records.iter().map(|record| record.timestamp_ms).max().unwrap_or(-1);
         let base_timestamp = match self.records.first().filter(|_| !self.has_fillers()) {
             Some(first) => first.timestamp_ms,
@@ -218,11 +251,15 @@ impl OpenBatch {
         let header = BatchHeader { base_timestamp, leader_epoch: self.leader_epoch, ..header };
         let mut bytes = Vec::with_capacity(HEADER_BYTES + self.bytes);
         bytes.resize(HEADER_BYTES, 0);
-        let (mut filler_body, mut next) = (Vec::new(), self.base_offset);
+        let mut filler_body = match fillers {
+            PadFillers::Cleaner => Vec::new(),
+            PadFillers::Record { is_compacted } => filler::gap_body(is_compacted),
+        };
+        let mut next = self.base_offset;
         for record in &self.records {
             let StagedRecord { offset, timestamp_ms, attributes, .. } = *record;
             let body = &self.staged[record.body.clone()];
-            if next < offset {
+            if next < offset && fillers == PadFillers::Cleaner {
                 filler_body.clear();
                 cleaner_filler::put_body(&mut filler_body, &self.staged[record.key.clone()]);
                 // A filler with any other key would delete that key.

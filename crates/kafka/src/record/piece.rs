@@ -49,7 +49,7 @@ pub enum Piece {
     Padded(PaddedBatch),
 }
 
-/// Re-encoded records of the source, each preceded by the cleaner fillers for the gap before it.
+/// Re-encoded records of the source, each preceded by the fillers for the gap before it.
 #[derive(Clone, Debug)]
 pub struct PaddedBatch {
     pub batch: RawBatch,

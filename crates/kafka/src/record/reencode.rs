@@ -7,8 +7,9 @@
 use std::iter::Peekable;
 
 use crate::record::batch::{BatchHeader, RawBatch};
-use crate::record::cleaner_filler::is_cleaner_filler;
+use crate::record::cleaner_filler::{is_cleaner_filler, may_hold_fillers};
 use crate::record::compression::{CODEC_MASK, Compressor, UNCOMPRESSED_BYTES_MAX};
+use crate::record::filler::is_filler;
 use crate::record::piece::{AppendPath, Gap, PIECE_OVERHEAD_BYTES, Piece};
 use crate::record::records::{Record, Records, build_batch, decompress, put_record};
 
@@ -239,7 +240,7 @@ pub enum RecordMismatch {
 }
 
 /// Compares the key, value, headers and timestamp at each offset where both batches have a record. The mirror
-/// must have what a consumer of the source sees. Compression, cleaner fillers, and offsets that only one
+/// must have what a consumer of the source sees. Compression, padding, and offsets that only one
 /// batch has are ignored.
 ///
 /// # Errors
@@ -259,7 +260,8 @@ pub fn same_records(mirror: &RawBatch, source: &RawBatch) -> Result<(), RecordMi
     for record in records {
         let record = record.map_err(unreadable("source", source))?;
         let found = record_at(&mut mirrored, record.offset).map_err(unreadable("mirror", mirror))?;
-        let found = found.filter(|found| !is_in_gap(found) && !is_in_gap(&record));
+        let is_padding = |found: &Record<'_>| may_hold_fillers(&mirror.header) && is_filler(found);
+        let found = found.filter(|found| !is_in_gap(found) && !is_padding(found) && !is_in_gap(&record));
         if let Some(what) = found.and_then(|found| difference(&found, &record)) {
             return Err(RecordMismatch::Differs { offset: record.offset, what });
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
 use crate::record::pad::Padder;
+pub use crate::record::pad::{PadFillers, Padding};
 pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
 use crate::record::reencode::{PIECES_MAX, RecordFilter, reencode_without_keyless};
 use crate::record::transactional::AbortTracker;
@@ -101,8 +102,8 @@ pub struct SplitOptions {
     /// Records without a key become gaps if their offset is below this one. Batches that start at or above it are
     /// not decoded for this check.
     pub keyless_below: i64,
-    /// If this is set, short gaps become cleaner fillers in padded batches of at most this size.
-    pub padded_bytes_max: Option<usize>,
+    /// If this is set, short gaps become fillers in padded batches.
+    pub padding: Option<Padding>,
     /// A limit for the gaps that is lower than the default.
     pub gaps_max: Option<usize>,
     /// If this is set, splitting stops at the prefix fillers of an upstream mirror.
@@ -120,8 +121,7 @@ pub fn split_with(
         gaps: options.gaps_max.map_or(GAPS_MAX, |gaps| gaps.clamp(1, GAPS_MAX)),
         reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()),
     };
-    let mut padder =
-        options.padded_bytes_max.map(|bytes_max| Padder::new(position, bytes_max, budget.reencoded_bytes));
+    let mut padder = options.padding.map(|padding| Padder::new(position, padding, budget.reencoded_bytes));
     let mut split = SplitRecords { budget, ..SplitRecords::default() };
     let mut transactions = AbortTracker::new(aborted);
     let mut at = 0;

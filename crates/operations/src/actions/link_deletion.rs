@@ -17,7 +17,9 @@ use consensus::SubmitError;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use super::{links, mirror_actions, read_only, rebuilt_cluster, recovery, schema_sync, staging_topics};
+use super::{
+    links, mirror_actions, read_only, rebuilt_cluster, recovery, schema_sync, single_replicas, staging_topics,
+};
 use crate::api::{Api, find_cluster, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views;
@@ -114,6 +116,7 @@ pub fn delete<'a>(
             }
         } else {
             row.body.warnings.extend(Box::pin(staging_topics::delete(api, &applied.catalog, link)).await);
+            row.body.warnings.extend(Box::pin(single_replicas::add(api, &applied.catalog, link)).await);
             row.body.warnings.extend(recovery::remove(api, &applied.catalog, link).await);
         }
         let states = [BlockState::Intended, BlockState::Placed, BlockState::Lifting];

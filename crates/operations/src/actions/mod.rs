@@ -46,6 +46,7 @@ pub mod replay;
 mod schema_sync;
 pub mod secret_keys;
 mod selection;
+mod single_replicas;
 mod staging_topics;
 pub mod stop_forecast;
 pub mod topic_deletion;

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use actors::lifecycle::auto_create::preview::{Preview, Reasons};
 use actors::lifecycle::preflight::MirrorPlan;
+use actors::lifecycle::single_replica;
 use api_model::text::counted;
 use api_model::{LinkPlan, PlannedMirror, TopicsWithReason, text};
 use kafka::api::fetch::TopicPartition;
 
 use super::fills::{self, Preparing};
+
+const SINGLE_REPLICAS_NAMED_MAX: usize = 5;
 
 pub fn row(preview: &Preview, preparing: Preparing<'_>) -> LinkPlan {
     let mirrored: Vec<_> = preview.mirrors.iter().map(|plan| mirror(plan, preview)).collect();
@@ -17,6 +20,10 @@ pub fn row(preview: &Preview, preparing: Preparing<'_>) -> LinkPlan {
     let fill = fills::forecast(works.collect(), preparing);
     let mut total = total(&mirrored, preview);
     total.extend(fill.iter().map(|fill| format!(" {}", fill.summary)));
+    if !preview.single_replicas.is_empty() {
+        let topics = text::named("topic", preview.single_replicas.iter(), SINGLE_REPLICAS_NAMED_MAX);
+        total.push_str(&format!(" Note that {}.", single_replica::announce(&topics)));
+    }
     LinkPlan {
         total,
         fill,

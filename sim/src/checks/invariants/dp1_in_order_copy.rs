@@ -26,6 +26,7 @@ use super::Invariant;
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog, Observation};
 use crate::model::batches::{StoredBatch, StoredRecord};
+use crate::model::mirrors::FillMethod;
 use crate::model::source_history::TopicPartition;
 
 #[derive(Default)]
@@ -90,7 +91,8 @@ impl InOrderCopy {
                 }
                 continue;
             }
-            if is_filler && mirror_log.fill_method.uses_cleaner() {
+            let is_padding = mirror_log.fill_method == FillMethod::Record && stored.is_padded();
+            if is_filler && (is_padding || mirror_log.fill_method.uses_cleaner()) {
                 mirror_log.check_gap(offset..offset + 1, BatchContent::Fillers)?;
                 continue;
             }

@@ -9,7 +9,7 @@
 //! - The part of a compacted batch between two holes.
 //! - A gap filler, where DP-1 allows one.
 //! - Tombstones at offsets that the source has emptied, whose keys DP-1 checks.
-//! - With `gap.fill=cleaner`, unchanged records of one leader epoch with the fillers before them.
+//! - With `gap.fill=cleaner` or `record`, unchanged records of one leader epoch with the fillers before them.
 //!
 //! A committed batch loses its transactional flag, because `read_committed` consumers of the mirror would
 //! otherwise wait forever. If the source batch has a log append time, each mirrored record carries that time
@@ -18,6 +18,7 @@
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog};
 use crate::model::batches::{StoredBatch, StoredRecord};
+use crate::model::mirrors::FillMethod;
 
 #[derive(Default)]
 pub struct BytesUntouched {
@@ -54,7 +55,7 @@ fn check_matches_source(
     {
         return Ok(());
     }
-    if mirror_log.fill_method.uses_cleaner() && is_padded_copy(mirror_log, stored) {
+    if mirror_log.fill_method != FillMethod::Control && is_padded_copy(mirror_log, stored) {
         return Ok(());
     }
     let are_tombstones =

@@ -22,6 +22,7 @@ pub(crate) mod mirror_survives_kills;
 pub(crate) mod old_records;
 pub(crate) mod prefix_fill;
 pub(crate) mod prepared_topics;
+mod single_replica;
 mod size_limits;
 pub(crate) mod small_batches;
 pub(crate) mod source_truncated;

@@ -64,6 +64,9 @@ pub struct Arguments {
     /// Measure only the loads with three replicas
     #[arg(long)]
     replicated: bool,
+    /// Measure only the wide load, on this many partitions with one replica
+    #[arg(long, value_name = "N", conflicts_with = "replicated", value_parser = clap::value_parser!(u32).range(25..=10_000))]
+    partitions: Option<u32>,
     /// Directory for the single brokers' logs. In memory, no disk disturbs the rates
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     logs: PathBuf,
@@ -107,12 +110,16 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let mut bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
     let mut report = Report::default();
-    if !arguments.replicated {
+    if let Some(partitions) = arguments.partitions {
+        report.goals.push(bench.widest_goal(arguments.seconds, partitions)?);
+    } else if !arguments.replicated {
         report = bench.measure_single_brokers(arguments)?;
         drop(bench.clusters);
         bench.clusters = start_replicated()?;
     }
-    report.goals.extend(bench.replicated_goals(arguments.seconds).context("the loads with replicas")?);
+    if arguments.partitions.is_none() {
+        report.goals.extend(bench.replicated_goals(arguments.seconds).context("the loads with replicas")?);
+    }
     let setting = format!(
         "`{}`, commit {}, started {started}, {:.1} minutes, seed {seed}.\n\n{}, load average before {load}. Apache \
          Kafka {}, one broker for each replica.",

@@ -20,7 +20,23 @@ const DELAYED_RATIO_MIN: f64 = 0.7;
 const LARGE_CPU_RATIO_MAX: f64 = 1.15;
 const PLAIN_RATE_RATIO_MIN: f64 = 0.95;
 /// The goals of the part `backlogs`.
-const BACKLOG_GOALS: [RateRatio; 6] = [
+const BACKLOG_GOALS: [RateRatio; 10] = [
+    RateRatio::within(Row::Compacted, System::MirrorMaker, 2.0),
+    RateRatio {
+        own: Row::ExactlyOnce.key(System::LockstepRecord),
+        other: Row::ExactlyOnce.key(System::MirrorMaker),
+        min: 1.5,
+    },
+    RateRatio {
+        own: Row::ExactlyOnce.key(System::LockstepSingle),
+        other: Row::ExactlyOnce.key(System::Lockstep),
+        min: 4.0,
+    },
+    RateRatio {
+        own: Row::ExactlyOnce1.key(System::LockstepSingle),
+        other: Row::ExactlyOnce1.key(System::Lockstep),
+        min: 4.0,
+    },
     RateRatio {
         own: Row::Compacted.key(System::LockstepAll),
         other: Row::Compacted.key(System::MirrorMaker),

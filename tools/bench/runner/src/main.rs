@@ -114,6 +114,7 @@ impl Arguments {
         }
         // Only a single broker has a TLS listener.
         plan::retain(&mut scenarios, |key| !self.replicated || key.road != NetworkPath::Tls);
+        plan::retain(&mut scenarios, |key| self.replicated || key.system != System::LockstepSingle);
         if !self.system.is_empty() {
             let with_baselines = self.system.contains(&System::Floor);
             plan::retain(&mut scenarios, |key| {

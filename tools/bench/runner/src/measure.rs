@@ -109,6 +109,19 @@ pub fn copy(
     Ok(figures(started, first, last, expected.record_bytes, cut, memory_peak_bytes))
 }
 
+/// Measures a whole copy that begins now, and is complete when `wait` returns.
+pub fn until(
+    pids: &Pids,
+    expected: ExpectedCopy,
+    started: Instant,
+    wait: impl FnOnce() -> Result<()>,
+) -> Result<CopyResult> {
+    let first = CopySample::take(pids, 0)?;
+    wait()?;
+    let last = CopySample::take(pids, expected.records)?;
+    Ok(figures(started, first, last, expected.record_bytes, false, pids.memory_peak_bytes()?))
+}
+
 fn figures(
     started: Instant,
     first: CopySample,

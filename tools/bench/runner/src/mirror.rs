@@ -3,15 +3,19 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use harness::kafka::artifacts::Artifacts;
 use harness::lockstep::node::Node;
 use harness::support::process::{Process, log_tail};
+use harness::wait_until;
 
 use super::clusters::BenchClusters;
 use super::mirror_maker::{self, Connector};
 use super::plan::{MeasurementKind, NetworkPath, Shape, System};
+
+const REPLICAS_LIMIT: Duration = Duration::from_secs(300);
 
 /// The programs that are compared.
 pub struct Programs {
@@ -78,7 +82,12 @@ impl RunningMirror {
     pub fn start(task: &MirrorTask, clusters: &BenchClusters, programs: &Programs) -> Result<RunningMirror> {
         let (source, destination) = clusters.select_network_path(task.network_path);
         match task.system {
-            System::Lockstep | System::LockstepAll | System::Older | System::OlderAll => {
+            System::Lockstep
+            | System::LockstepAll
+            | System::LockstepRecord
+            | System::LockstepSingle
+            | System::Older
+            | System::OlderAll => {
                 let binary = match task.system {
                     System::Older | System::OlderAll => {
                         programs.older.as_ref().context("--older is missing")?
@@ -144,6 +153,24 @@ impl RunningMirror {
         node.cli(&link)?;
         let topic = task.mirror_topic();
         node.cli(&["mirror", "create", &topic, "--link", "link", "--source-topic", task.topic])?;
+        Ok(())
+    }
+
+    /// Waits until the mirror has had a single replica, and has all its records on all replicas.
+    pub fn await_replicas(&self, task: &MirrorTask) -> Result<()> {
+        let RunningMirror::Lockstep(node) = self else { bail!("only Lockstep uses a single replica") };
+        for is_single in [true, false] {
+            wait_until("the replicas have changed", REPLICAS_LIMIT, || {
+                let protection =
+                    node.mirror_json("destination", "link", &task.mirror_topic())?["protection"].take();
+                let has_risk = protection["risks"].to_string().contains("FEWER_REPLICAS");
+                ensure!(
+                    has_risk == is_single && (is_single || protection["loss"]["offsets"] == 0),
+                    "{protection}"
+                );
+                Ok(())
+            })?;
+        }
         Ok(())
     }
 

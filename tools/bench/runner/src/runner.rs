@@ -210,7 +210,7 @@ impl BenchRunner {
     ) -> Result<RunOutcome> {
         let destination = &self.clusters.destination;
         let creates_its_topic = task.system.is_lockstep() || task.system == System::MirrorMaker;
-        if !creates_its_topic || destination.replicas > 1 {
+        if !creates_its_topic || (destination.replicas > 1 && task.system != System::LockstepSingle) {
             let mut client = destination.client()?;
             client.create_topic_on(&task.mirror_topic(), task.partitions, destination.replicas)?;
             client.await_leaders(&task.mirror_topic(), task.partitions)?;
@@ -259,6 +259,11 @@ impl BenchRunner {
             destination: self.clusters.destination.pid()?,
         };
         let expected = loaded.expected(task.system, limit);
+        if task.system == System::LockstepSingle {
+            mirror.configure(task, &self.clusters)?;
+            let copied = measure::until(&pids, expected, started, || mirror.await_replicas(task))?;
+            return Ok(CopyResult { backlog: loaded.rates(copied.megabytes_per_second), ..copied });
+        }
         let destination = self.clusters.destination.client()?;
         let (topic, partitions) = (task.mirror_topic(), task.partitions);
         let pid = mirror.pid()?;

@@ -24,8 +24,7 @@ fn a_commit_behind_an_open_transaction_is_in_the_next_cut() {
 }
 
 #[test]
-fn the_first_round_waits_and_a_removal_behind_an_open_part_ends_the_term() {
-    assert!(!planner(|_| 0).may_read_uncommitted());
+fn a_removal_behind_an_open_part_ends_the_term() {
     assert!(with_open_part().on_removal(&at(0)).unwrap_err().contains("offset 10 of t[0]"));
 }
 

@@ -1,6 +1,7 @@
 //! Compares a mirror batch with a source batch whose bytes may differ.
 
 use kafka::record::batch::RawBatch;
+use kafka::record::cleaner_filler::skip_fillers;
 use kafka::record::filler::is_gap_filler;
 use kafka::record::reencode::{self, RecordMismatch};
 use kafka::record::split::Piece;
@@ -38,7 +39,10 @@ pub(crate) fn compare_batches(mirror: &RawBatch, source: &RawBatch) -> Result<()
         let what = "marker, where the mirror has a record,";
         // A padded batch has a filler or a hole at the marker's offset.
         let from = source.header.base_offset.max(mirror.header.base_offset);
-        let has_gap = || matches!(reencode::reencode(mirror, from).as_deref(), Ok([Piece::Gap(_), ..]));
+        let has_gap = || {
+            skip_fillers(mirror, from) > from
+                || matches!(reencode::reencode(mirror, from).as_deref(), Ok([Piece::Gap(_), ..]))
+        };
         let is_mirrored_record =
             has_records(mirror) && !mirror.header.is_transactional() && !has_gap() && !has_substitute(mirror);
         return if is_mirrored_record { Err(RecordMismatch::Differs { offset: last, what }) } else { Ok(()) };
@@ -117,6 +121,24 @@ pub mod tests {
             assert_eq!(compare_batches(&marker, &source), Ok(()));
         }
         assert!(compare_batches(&marker, &batch_at(20, 20, -1)).is_err());
+    }
+
+    #[test]
+    fn the_empty_records_of_a_padded_batch_match_markers_and_aborted_records() {
+        use kafka::record::split::{PadFillers, Padding, SplitOptions, split_with};
+        const CONTROL: i16 = 0x30;
+        const TRANSACTIONAL: i16 = 0x10;
+        let records = batch_at(20, 20, -1);
+        let padding =
+            Padding { fillers: PadFillers::Record { is_compacted: false }, batch_bytes_max: 1 << 20 };
+        let options = SplitOptions { padding: Some(padding), ..SplitOptions::default() };
+        let pieces = split_with(&batch_bytes(0, 20, -1).into(), 10, Vec::new(), options).pieces;
+        let [Piece::Padded(padded)] = &pieces[..] else { panic!("{pieces:?}") };
+        assert!(has_records(&padded.batch));
+        for source in [batch_with(CONTROL, 10, 9), batch_with(TRANSACTIONAL, 10, 9), records] {
+            assert_eq!(compare_batches(&padded.batch, &source), Ok(()));
+        }
+        assert!(compare_batches(&padded.batch, &batch_with(CONTROL, 20, 9)).is_err());
     }
 
     /// An unclean election lost the record, and a transaction marker took its offset.

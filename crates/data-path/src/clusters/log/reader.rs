@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kafka::api::fetch::{self, FetchPosition, Isolation, TopicPartition};
 use kafka::api::shared_fetch;
 use kafka::record::batch::RawBatch;
-use kafka::record::filler::is_gap_filler;
+use kafka::record::filler::is_gap_body;
 use kafka::record::records::{Records, decompress};
 use kafka::record::split::{Piece, SplitRecords, UnmirrorableBatch, split};
 use kafka::{Client, ErrorCode, TopicMetadata};
@@ -80,9 +80,7 @@ impl<'a> CommittedRecordReader<'a> {
                 self.read_bytes = READ_BYTES_MAX.min(self.read_bytes * 2);
                 continue;
             };
-            if let Piece::Batch(batch, _) = &piece
-                && !is_gap_filler(batch)
-            {
+            if let Piece::Batch(batch, _) = &piece {
                 self.records = records(batch).map_err(|reason| self.unreadable(reason))?;
             }
             self.remaining.start = piece.next_offset();
@@ -148,6 +146,7 @@ fn records(batch: &RawBatch) -> Result<VecDeque<CommittedRecord>, String> {
     let plain = decompress(batch)?;
     let frames = Records::new(&batch.header, &plain)?.unparsed_records();
     frames
+        .filter(|frame| !frame.as_ref().is_ok_and(|frame| is_gap_body(frame.body)))
         .map(|frame| {
             frame.map(|f| CommittedRecord {
                 offset: f.offset,

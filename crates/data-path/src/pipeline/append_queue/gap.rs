@@ -21,7 +21,8 @@ pub enum GapFillMethod {
     NotAcquired,
     /// Control batches, which no consumer sees.
     Control(FillIdentity),
-    /// Filler records, which every consumer sees. In a compacted topic, each filler needs a key.
+    /// Filler records, which every consumer sees. In a compacted topic, each filler needs a key. The fetcher pads
+    /// short gaps.
     Record { batch_bytes_max: usize, is_compacted: bool },
     /// Tombstones that the destination's log cleaner removes. The fetcher pads short gaps, and the queue fills the rest.
     Cleaner { batch_bytes_max: usize },

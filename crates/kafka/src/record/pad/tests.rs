@@ -8,7 +8,7 @@ use crate::record::records::tests::{
     BatchSpec, CONTROL, TRANSACTIONAL, TestRecord, any_record, decode_independently, source_batch_of,
 };
 use crate::record::reencode::same_records;
-use crate::record::split::{Piece, SplitOptions, split, split_with};
+use crate::record::split::{PadFillers, Padding, Piece, SplitOptions, split, split_with};
 
 fn record(offset: i64) -> TestRecord {
     let key = Some(format!("key-{offset}").into());
@@ -31,11 +31,15 @@ fn log<'a>(batches: impl IntoIterator<Item = &'a RawBatch>) -> Bytes {
 }
 
 fn padded(source: &Bytes, from: i64, bytes_max: usize) -> Vec<Piece> {
+    padded_with(source, from, Padding { fillers: PadFillers::Cleaner, batch_bytes_max: bytes_max })
+}
+
+fn padded_with(source: &Bytes, from: i64, padding: Padding) -> Vec<Piece> {
     let found = split_with(
         source,
         from,
         Vec::new(),
-        SplitOptions { padded_bytes_max: Some(bytes_max), ..SplitOptions::default() },
+        SplitOptions { padding: Some(padding), ..SplitOptions::default() },
     );
     assert_eq!(found.unmirrorable, None);
     found.pieces
@@ -154,7 +158,28 @@ fn a_filler_with_the_key_of_another_record_is_refused() {
         // The body has the key `a`, the value `v` and no headers.
         let (key, body) = (open.stage(key), open.stage(&[2, b'a', 2, b'v', 0]));
         open.records.push(super::StagedRecord { offset: 1, timestamp_ms: 5, attributes: 0, key, body });
-        open.build().is_ok()
+        open.build(PadFillers::Cleaner).is_ok()
     };
     assert_eq!([builds(b"a"), builds(b"b")], [true, false]);
+}
+
+#[test]
+fn empty_records_share_a_batch_with_small_transactions_and_leave_a_large_one_unchanged() {
+    let keyless = |offset| TestRecord { key: None, ..record(offset) };
+    let transaction = |at| [batch(TRANSACTIONAL, &[keyless(at)]), batch(CONTROL, &[record(at + 1)])];
+    let mut batches = Vec::from_iter((0..100).flat_map(|number| transaction(2 * number)));
+    batches.push(batch(TRANSACTIONAL, &[TestRecord { value: Some(vec![1; 20_000]), ..record(200) }]));
+    for is_compacted in [false, true] {
+        let padding = Padding { fillers: PadFillers::Record { is_compacted }, batch_bytes_max: 1 << 20 };
+        let pieces = padded_with(&log(&batches), 0, padding);
+        assert_eq!(outline(&pieces), [("batch", 1), ("padded", 199), ("gap", 200), ("batch", 201)]);
+        let shared = pieces[1].batch().expect("a batch");
+        assert!(!is_gap_filler(shared) && first_in(shared) == Ok(None));
+        let filler = decode_independently(&gap_filler_batch(0, 1, 0, is_compacted)).remove(0);
+        let expected = (1..199).map(|offset| match offset % 2 {
+            0 => keyless(offset),
+            _ => TestRecord { offset, timestamp_ms: 1_001 + offset, ..filler.clone() },
+        });
+        assert_eq!(decode_independently(shared), Vec::from_iter(expected));
+    }
 }

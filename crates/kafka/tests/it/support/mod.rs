@@ -52,6 +52,7 @@ fn codec(api: &Api) -> Recode {
         ConsumerGroupDescribeResponse, DescribeGroupsResponse, ShareGroupDescribeResponse,
         DescribeClientQuotasResponse, DescribeUserScramCredentialsResponse,
         AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponse, ListConfigResourcesResponse,
+        AlterPartitionReassignmentsResponse,
     )
 }
 

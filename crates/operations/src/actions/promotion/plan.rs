@@ -199,6 +199,8 @@ fn check_early_block(plan: &mut OperationPlan, facts: Facts<'_>, block: &BlockFa
             "the deletion in the emptied partitions is not durable yet, and writers would be blocked meanwhile; try again later"
         } else if mirror.waits_for_filler_removal() {
             "the mirror still has to remove fillers, and writers would be blocked meanwhile; try again later"
+        } else if link.single_replicas.contains_key(&mirror.name) {
+            "the mirror still lacks replicas, and writers would be blocked meanwhile; try again later"
         } else if is_schema_pass_delayed(catalog, link) {
             "the schema sync fails, is paused or is in its first pass, and writers would be blocked \
              meanwhile; let it complete a pass first"

@@ -84,7 +84,7 @@ fn parked_stalled_and_waiting_mirrors_and_a_destination_outage_show_in_every_vie
         }
 
         // The cases that take a minute start first. The others run meanwhile.
-        withhold_records(&starving);
+        withhold_records(&starving)?;
         write_records(&starving.bootstrap, STALLED.link, 1, 5, Batching::Large)?;
         let mut transactor = TransactionalProducer::new(&east.bootstrap, OPEN.link, "open", PROFILES[0])?;
         transactor.begin()?;
@@ -114,8 +114,10 @@ fn parked_stalled_and_waiting_mirrors_and_a_destination_outage_show_in_every_vie
 }
 
 /// Makes the source report its log ends without records, as a broker with slow tiered storage does.
-fn withhold_records(source: &TcpCluster) {
-    source.cluster.interceptors().add(|_, _: &FetchRequest| {
+fn withhold_records(source: &TcpCluster) -> Result<()> {
+    let (intercepted, first_fetch) = std::sync::mpsc::channel();
+    source.cluster.interceptors().add(move |_, _: &FetchRequest| {
+        _ = intercepted.send(());
         let strip = |mut response: FetchResponse| {
             let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.for_each(|partition| partition.records = Some(Default::default()));
@@ -124,6 +126,8 @@ fn withhold_records(source: &TcpCluster) {
         // The pause keeps the fetch loop from spinning. The response reports no throttle time.
         Fault::Throttle(Duration::from_millis(300), Box::new(strip))
     });
+    // A fetch that was already waiting would still deliver records.
+    Ok(first_fetch.recv_timeout(LIMIT)?)
 }
 
 fn throttled_lag_is_never_zero(node: &Node, source: &TcpCluster) -> Result<()> {

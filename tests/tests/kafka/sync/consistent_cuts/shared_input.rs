@@ -127,12 +127,19 @@ fn check_beside_wide_link(operator: &Operator, east: &str) -> Result<()> {
     operator.create_link("pay", TRANSACTIONAL)?;
     create_topics(east, &new, 1, &[])?;
     operator.wait_active("pay", &new)?;
-    let protection = operator.protection("pay")?;
-    let reason = "the link selects topic 'pay-old', which link 'wide' mirrors";
-    ensure!(
-        protection["cut"]["reason"] == reason && !has_risk(&protection, "TOPIC_NOT_MIRRORED"),
-        "{protection:#}"
-    );
+    let mut producer = TransactionalProducer::new(east, &new[0], "pay", PROFILES[1])?;
+    producer.begin()?;
+    producer.write_text(&new[0], "key", "result")?;
+    producer.end(Marker::Commit)?;
+    wait_until("the older topic spoils the cut", NOTICED_WITHIN, || {
+        let protection = operator.protection("pay")?;
+        let reason = "the link selects topic 'pay-old', which link 'wide' mirrors";
+        ensure!(
+            protection["cut"]["reason"] == reason && !has_risk(&protection, "TOPIC_NOT_MIRRORED"),
+            "{protection:#}"
+        );
+        Ok(())
+    })?;
     operator.run("mirror delete pay-old --link wide --delete-topic --yes")?;
     operator.wait_active("pay", &old)?;
     operator.wait_cut_since("pay", Instant::now())?;
@@ -163,9 +170,10 @@ fn an_offset_outside_the_cut_makes_the_link_not_consistent() {
         IDLE.process(&east, IDLE.input, Marker::Commit)?;
         operator.run("link create shared --source east --destination west --topics clicks --groups both")?;
         applications().try_for_each(|application| operator.create_link(application.link, TRANSACTIONAL))?;
-        let created = Instant::now();
-        ACTIVE.iter().try_for_each(|application| operator.wait_cut_since(application.link, created))?;
-        scenario.note("the links have cuts");
+        for application in &ACTIVE {
+            operator.wait_active(application.link, &[application.output()])?;
+        }
+        scenario.note("the links run");
 
         for application in &ACTIVE {
             // An aborted transaction commits no offset, so it must not count.

@@ -14,6 +14,8 @@ use crate::stats::percentile;
 
 pub const REPLICAS: u16 = 3;
 const AGE_MAX_SECONDS: f64 = 3.0;
+/// From this age on, a link reports its cut as old.
+const CURRENT_MAX_SECONDS: f64 = 10.0;
 const COMMIT_DELAY_MAX_SECONDS: f64 = 5.0;
 
 const PARTITIONS: u32 = 500;
@@ -44,7 +46,7 @@ impl CutBench {
     pub(super) fn replicated_goals(&self, seconds: u32) -> Result<Vec<Goal>> {
         let delay = self.commit_delay_seconds()?;
         eprintln!("a commit is mirrored after {delay:.2} s");
-        let ages = self.wide_ages(seconds)?;
+        let ages = self.wide_ages(seconds, PARTITIONS)?;
         Ok(vec![
             at_most(
                 format!(
@@ -93,11 +95,18 @@ impl CutBench {
         Ok(delay.as_secs_f64())
     }
 
-    fn wide_ages(&self, seconds: u32) -> Result<Vec<f64>> {
+    /// Spreads the same load over more partitions.
+    pub(super) fn widest_goal(&self, seconds: u32, partitions: u32) -> Result<Goal> {
+        let what =
+            format!("the cut's greatest age in {seconds} s, {partitions} transactional partitions at 5 MB/s");
+        Ok(at_most(what, CURRENT_MAX_SECONDS, percentile(&self.wide_ages(seconds, partitions)?, 100.0)))
+    }
+
+    fn wide_ages(&self, seconds: u32, partitions: u32) -> Result<Vec<f64>> {
         const TOPIC: &str = "wide";
         let mut source = self.clusters.source.client()?;
-        source.create_topic(TOPIC, PARTITIONS as i32)?;
-        wait_until("the source has its logs", LIMIT, || source.await_leaders(TOPIC, PARTITIONS as i32))?;
+        source.create_topic(TOPIC, partitions as i32)?;
+        wait_until("the source has its logs", LIMIT, || source.await_leaders(TOPIC, partitions as i32))?;
         let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
         let first = source.open_transaction(TOPIC, (TOPIC, 0..1), &batch()?)?;
         source.end_transaction(&first)?;
@@ -107,7 +116,7 @@ impl CutBench {
             let started = Instant::now();
             for number in (0..planned * PARTITIONS).step_by(PARTITIONS_PER_TRANSACTION) {
                 sleep((Duration::from_secs(number.into()) / PARTITIONS).saturating_sub(started.elapsed()));
-                let first = (number % PARTITIONS) as i32;
+                let first = (number % (partitions - partitions % PARTITIONS_PER_TRANSACTION as u32)) as i32;
                 let partitions = first..first + PARTITIONS_PER_TRANSACTION as i32;
                 let commit =
                     source.open_transaction(&format!("{TOPIC}-{first}"), (TOPIC, partitions), &batch()?)?;

@@ -28,6 +28,10 @@ pub enum System {
     Lockstep,
     /// Lockstep on a link that was created with `--all`, which sets `gap.fill=first-copy`.
     LockstepAll,
+    /// Lockstep with `gap.fill=record`.
+    LockstepRecord,
+    /// Lockstep with a single replica for its first copy, until all replicas are in sync. It needs `--replicated`.
+    LockstepSingle,
     /// The binary of `--older`, in place of the two before.
     #[value(skip)]
     Older,
@@ -95,12 +99,15 @@ impl System {
             System::LockstepAll | System::OlderAll => {
                 &["auto.create.mirror.topics.enable=false", "acl.sync.enable=false"]
             }
+            System::LockstepRecord => &["gap.fill=record"],
+            // The backlog is far too short to save an hour.
+            System::LockstepSingle => &["gap.fill.single.replica.ms=0", "mirror.replication.factor=3"],
             _ => &[],
         }
     }
 
     pub fn is_lockstep(self) -> bool {
-        matches!(self, System::Lockstep | System::LockstepAll | System::Older | System::OlderAll)
+        !matches!(self, System::Floor | System::FloorJoining | System::GapProbe | System::MirrorMaker)
     }
 
     /// Returns the same link with the binary of `--older`.
@@ -118,6 +125,8 @@ impl System {
             System::FloorJoining => "floor, joining",
             System::Lockstep => "Lockstep",
             System::LockstepAll => "Lockstep, --all",
+            System::LockstepRecord => "Lockstep, gap.fill=record",
+            System::LockstepSingle => "Lockstep, one replica first",
             System::Older => "older Lockstep",
             System::OlderAll => "older Lockstep, --all",
             System::GapProbe => "gap probe",

@@ -84,7 +84,9 @@ impl Row {
         };
         // MirrorMaker 2 writes no markers, and copies that small backlog too quickly for a measurement.
         let mirror_maker = (self != Row::ExactlyOnce1).then(|| self.key(System::MirrorMaker));
-        [reference, Some(own), mirror_maker].into_iter().flatten().collect()
+        let record = (self == Row::ExactlyOnce).then(|| self.key(System::LockstepRecord));
+        let single = (own.shape == Shape::ExactlyOnce).then(|| self.key(System::LockstepSingle));
+        [reference, Some(own), record, single, mirror_maker].into_iter().flatten().collect()
     }
 
     /// Returns true for the row's own runs. Old batches are also compared with fresh ones.
