@@ -2,13 +2,15 @@
 //! (ADR 26). The link's manager runs it.
 //!
 //! - `members` decides which mirrors are held.
-//! - `term` runs the rounds, and `scan` hands their batches to `plan`, which computes the cuts.
+//! - `term` runs the rounds, and `scan` hands their batches to `plan`, which computes the cuts. `early` does the same for
+//!   the transactions from before a term.
 //! - `context` reaches the clusters and the catalog.
 //! - [`data_path::staging`] writes the staging topics, from which the mirrors read.
 //!
 //! `lifecycle::stop` lands a failover on the last cut.
 
 mod context;
+mod early;
 mod members;
 mod plan;
 mod scan;

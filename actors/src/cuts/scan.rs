@@ -1,22 +1,17 @@
 //! Reports the batches of a fetch response to the planner. This module does no I/O.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use catalog::cuts::SealedOffset;
 use data_path::staging::chunk::Chunk;
 use data_path::staging::lasting;
 use data_path::staging::leaders::Ends;
 use kafka::api::fetch::{FetchedPartition, TopicPartition};
 use kafka::record::batch::RawBatch;
-use kafka::record::coordinator_logs::{
-    self, CONSUMER_OFFSETS, FormatError, OffsetCommit, TRANSACTION_STATE, TransactionState,
-};
+use kafka::record::coordinator_logs::{self, CONSUMER_OFFSETS, FormatError, OffsetCommit, TRANSACTION_STATE};
 use kafka::record::records::{Record, Records, decompress};
 use kafka::record::transactional::{Role, roles};
 use settings::filters::Filters;
 
-use super::plan::{Commit, Planner, describe_incomplete};
+use super::plan::{Commit, Planner};
 
 /// The facts of one round that give the batches their meaning.
 pub struct Scan<'a> {
@@ -145,64 +140,14 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the topics in which a batch of `__consumer_offsets` commits offsets.
-pub fn committed_topics(at: &TopicPartition, batch: &RawBatch) -> Result<BTreeSet<Arc<str>>, String> {
-    let mut topics = BTreeSet::new();
-    each_record(batch, |record| {
-        let decoded = coordinator_logs::offset_commit(record.key.unwrap_or_default(), record.value);
-        topics.extend(decoded.map_err(|error| unreadable(at, &error))?.map(|commit| commit.topic.into()));
-        Ok(())
-    })?;
-    Ok(topics)
-}
-
-/// Follows some producers through the end of one partition of `__transaction_state`.
-pub struct LastStates {
-    wanted: BTreeSet<i64>,
-    /// The planner has read the records from this offset on.
-    term_start: i64,
-    found: BTreeSet<i64>,
-    /// Their transactional ids whose last record is a PrepareCommit below `term_start`.
-    early_commits: BTreeSet<String>,
-}
-
-impl LastStates {
-    pub fn new(wanted: BTreeSet<i64>, term_start: i64) -> Self {
-        Self { wanted, term_start, found: BTreeSet::new(), early_commits: BTreeSet::new() }
-    }
-
-    pub fn add(&mut self, at: &TopicPartition, batch: &RawBatch) -> Result<(), String> {
-        each_record(batch, |record| {
-            let decoded = coordinator_logs::transaction_state(record.key.unwrap_or_default(), record.value);
-            let (id, state) = decoded.map_err(|error| unreadable(at, &error))?;
-            let producer = record.value.map(coordinator_logs::transaction_producer).transpose();
-            let producer = producer.map_err(|error| unreadable(at, &error))?;
-            self.early_commits.remove(id);
-            if let Some(producer) = producer.filter(|producer| self.wanted.contains(producer)) {
-                self.found.insert(producer);
-                if matches!(state, TransactionState::PrepareCommit { .. }) && record.offset < self.term_start
-                {
-                    self.early_commits.insert(id.to_owned());
-                }
-            }
-            Ok(())
-        })
-    }
-
-    /// Returns the producers that have a record, and fails if one still completes a commit from before the term.
-    pub fn finish(self) -> Result<BTreeSet<i64>, String> {
-        self.early_commits.first().map_or(Ok(self.found), |id| Err(describe_incomplete(id)))
-    }
-}
-
-fn each_record(
+pub fn each_record(
     batch: &RawBatch,
     mut visit: impl FnMut(Record<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
     Records::new(&batch.header, &decompress(batch)?)?.try_for_each(|record| visit(record?))
 }
 
-fn unreadable(at: &TopicPartition, error: &FormatError) -> String {
+pub fn unreadable(at: &TopicPartition, error: &FormatError) -> String {
     lasting(&format!("this version of Lockstep cannot read the source's {}: {error}", at.topic))
 }
 

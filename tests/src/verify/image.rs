@@ -219,11 +219,21 @@ pub fn check_exact(source: &LogImage, mirror: &LogImage) -> Result<MatchCounts> 
 }
 
 /// Like [`check_exact`], for a mirror whose gaps are filled with records. There must be a filler at each gap
-/// offset and nowhere else.
+/// offset and nowhere else. Records that share a batch with fillers are compared one by one.
 pub fn check_filled_with_records(source: &LogImage, mirror: &LogImage) -> Result<MatchCounts> {
     let mut mirror = mirror.clone();
     let fillers = mirror.split_fillers();
-    mirror.batches.retain(|batch| !fillers.contains_key(&batch.base_offset));
+    let overlaps = |batch: &RawBatch, others: &[RawBatch]| {
+        others
+            .iter()
+            .any(|other| other.base_offset <= batch.last_offset() && batch.base_offset <= other.last_offset())
+    };
+    let has_fillers =
+        |batch: &mut RawBatch| fillers.range(batch.base_offset..=batch.last_offset()).next().is_some();
+    let padded = Vec::from_iter(mirror.batches.extract_if(.., has_fillers));
+    let source = &mut source.clone();
+    let merged = Vec::from_iter(source.batches.extract_if(.., |batch| overlaps(batch, &padded)));
+    mirror.batches.retain(|batch| !overlaps(batch, &merged));
     ensure!(mirror.markers.is_empty(), "markers at {:?}", mirror.markers.keys());
     for record in fillers.values() {
         let empty = record.key.is_none() && record.value.as_ref().is_none_or(Vec::is_empty);

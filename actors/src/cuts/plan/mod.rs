@@ -28,6 +28,7 @@ use kafka::record::coordinator_logs::{TRANSACTION_STATE, TransactionState, is_in
 
 use self::closure::{Transaction, Transactions};
 use self::counts::{Part, TransactionId};
+pub use self::coverage::Reach;
 use self::coverage::{CommitCoverage, add_name};
 use self::log::Log;
 pub use self::offsets::Commit;

@@ -111,6 +111,9 @@ impl Term<'_> {
             let (round, started) = (self.planner.lock().round(), Instant::now());
             starts_ms.insert(round, self.context.pipeline.clusters().now_ms());
             let found = self.round().await?;
+            if self.planner.lock().has_just_warmed_up() {
+                Box::pin(self.cover_early_commits()).await?;
+            }
             let outside = self.planner.lock().uncovered().topics.clone();
             self.enlist(&outside).await?;
             let Some(complete_round) = found else {
@@ -132,7 +135,6 @@ impl Term<'_> {
 
     async fn publish(&self, seal: CutStep, is_first: bool) -> Result<(), String> {
         if is_first {
-            self.enlist(&self.early_inputs().await?).await?;
             // Without a transaction in these rounds, no count would have exposed a former leader.
             self.source.confirm().await?;
         }

@@ -1,19 +1,17 @@
 //! Searches the coordinators' logs for the transactions that began before the term.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
 use data_path::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use data_path::staging::chunk::FETCH_BYTES;
 use data_path::staging::leaders::refusal;
 use data_path::support::concurrency::try_join_ordered;
 use kafka::api::fetch::{self, FetchLimits, Isolation, TopicPartition};
 use kafka::api::offsets;
-use kafka::record::batch::{self, RawBatch};
-use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use kafka::record::batch::RawBatch;
+use kafka::record::coordinator_logs::{TRANSACTION_STATE, is_internal};
+use kafka::record::transactional::{Role, roles};
 
 use super::Term;
-use crate::cuts::scan::{LastStates, committed_topics};
+use crate::cuts::early::{EarlyReach, LastStates};
 
 /// Clients send a transaction's offsets just before they commit it. This also covers the clocks of two brokers.
 const COMMIT_LEAD_MS: i64 = 60_000;
@@ -37,7 +35,7 @@ impl Term<'_> {
             for (at, end) in &logs {
                 let mut states = LastStates::new(producers.clone(), self.first_states[at]);
                 reads.push(async move {
-                    self.read_since(at, from_ms, *end, |batch| states.add(at, batch)).await?;
+                    self.read_since(at, from_ms, *end, |batch, _| states.add(at, batch)).await?;
                     states.finish()
                 });
             }
@@ -51,37 +49,23 @@ impl Term<'_> {
         Ok(())
     }
 
-    /// Returns the input topics of the transactions that were prepared before the term.
-    pub(super) async fn early_inputs(&self) -> Result<BTreeSet<Arc<str>>, String> {
-        let (link, commits) = (self.context.link(), self.planner.lock().early_commits().clone());
-        let has_unstaged = link.mirrors.values().any(|mirror| !mirror.is_fenced() && !link.stages(mirror));
-        let Some(oldest_ms) = commits.values().min().filter(|_| has_unstaged) else {
-            return Ok(BTreeSet::new());
-        };
-        let logs = self.source.sweep(|at| &*at.topic == CONSUMER_OFFSETS).await?;
+    /// Tells the planner what the commits of its first rounds have read and written. It may have seen only their markers.
+    pub(super) async fn cover_early_commits(&self) -> Result<(), String> {
+        let commits = self.planner.lock().early_commits().clone();
+        let Some(oldest_ms) = commits.values().min() else { return Ok(()) };
+        let logs = self.source.sweep(|at| is_internal(&at.topic)).await?;
         let mut reads = Vec::new();
         for (at, end) in &logs {
-            reads.push(self.read_inputs(at, oldest_ms - COMMIT_LEAD_MS, *end, &commits));
+            let mut reach = EarlyReach::new(commits.keys().copied());
+            reads.push(async move {
+                let from_ms = oldest_ms - COMMIT_LEAD_MS;
+                self.read_since(at, from_ms, *end, |batch, role| reach.add(at, batch, role)).await?;
+                Ok::<_, String>(reach.finish())
+            });
         }
-        Ok(try_join_ordered(CONCURRENT_REQUESTS_MAX, reads).await?.into_iter().flatten().collect())
-    }
-
-    async fn read_inputs(
-        &self,
-        at: &TopicPartition,
-        from_ms: i64,
-        end: i64,
-        producers: &BTreeMap<i64, i64>,
-    ) -> Result<BTreeSet<Arc<str>>, String> {
-        let mut topics = BTreeSet::new();
-        let read = self.read_since(at, from_ms, end, |batch| {
-            if producers.contains_key(&batch.header.producer_id) && !batch.header.is_control() {
-                topics.extend(committed_topics(at, batch)?);
-            }
-            Ok(())
-        });
-        read.await?;
-        Ok(topics)
+        let found = try_join_ordered(CONCURRENT_REQUESTS_MAX, reads).await?;
+        self.planner.lock().on_early_reach(found.into_iter().flatten(), |group| self.groups.includes(group));
+        Ok(())
     }
 
     /// Visits the batches from this time on, at least up to the offset `end`.
@@ -90,7 +74,7 @@ impl Term<'_> {
         at: &TopicPartition,
         from_ms: i64,
         end: i64,
-        mut visit: impl FnMut(&RawBatch) -> Result<(), String>,
+        mut visit: impl FnMut(&RawBatch, Role) -> Result<(), String>,
     ) -> Result<(), String> {
         let describe = |error| self.source.describe(&error);
         if end == 0 {
@@ -112,9 +96,9 @@ impl Term<'_> {
             let (from, wanted) = (position, [(at.clone(), self.source.position(at, position))].into());
             for fetched in fetch::fetch_many(&connection, &wanted, limits).await.map_err(describe)? {
                 fetched.error.map_or(Ok(()), |code| Err(refusal("source", &at.topic, code, "READ")))?;
-                for batch in batch::all(&fetched.records) {
+                for (batch, role) in roles(&fetched.records, Vec::new()) {
                     position = position.max(batch.header.next_offset());
-                    visit(&batch)?;
+                    visit(&batch, role)?;
                 }
             }
             if position == from {

@@ -27,7 +27,7 @@ use tests::verify::compare::{self, Side, View};
 use tests::verify::image::{
     LogImage, check_exact, check_filled_with_records, check_same_records, compare_images, read_both,
 };
-use tests::verify::wire::{Marker, RawReader};
+use tests::verify::wire::{Marker, RawBatch, RawReader};
 
 const PARTITIONS: i32 = 3;
 
@@ -81,6 +81,12 @@ fn gap_fill_record_writes_a_filler_at_every_gap_offset() {
             let (source, mirror) = mirror_transactions(&mut fixture, 2)?;
             let raw = compare_images(&source, &mirror, check_filled_with_records)?;
             ensure!(raw.fillers as i64 == raw.gap_offsets, "{raw:?}");
+            let mut image = LogImage::read_all(&mirror)?.remove(0);
+            let fillers = image.split_fillers();
+            let is_shared = |batch: &RawBatch| {
+                fillers.contains_key(&batch.base_offset) && !fillers.contains_key(&batch.last_offset())
+            };
+            ensure!(image.batches.iter().any(is_shared), "no filler shares a batch with records");
             let seen = compare::records_as((&source, View::Committed), (&mirror, View::WithoutFillers))?;
             eprintln!("equal: raw {raw:?}, but for fillers {seen:?}");
             ensure!(seen.records == raw.records as u64);

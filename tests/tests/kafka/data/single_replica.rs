@@ -50,7 +50,7 @@ fn a_backlog_is_copied_to_one_replica_and_then_to_all() {
             // The cap keeps the small backlog from being copied at once.
             let link = "--source east --destination west --topics ledger --config gap.fill.single.replica.ms=0 \
                         --config throughput.max.bytes.per.second=1024";
-            let check = run(&node, &format!("check {link}"))?;
+            let check = run(&node, &format!("link create {LINK} {link} --dry-run"))?;
             let words = Vec::from_iter(check.stdout.split_whitespace()).join(" ");
             ensure!(words.contains(ANNOUNCEMENT), "{}{}", check.stdout, check.stderr);
             let created = run(&node, &format!("link create {LINK} {link}"))?;

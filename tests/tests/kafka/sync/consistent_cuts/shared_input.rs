@@ -181,6 +181,13 @@ fn an_offset_outside_the_cut_makes_the_link_not_consistent() {
             application.process(&east, application.input, Marker::Commit)?;
         }
         operator.wait_cut_since("whole", Instant::now())?;
+        // A link looks at the transactions of others only while it has a cut of its own.
+        wait_until("'first' has a cut", NOTICED_WITHIN, || {
+            let cut = operator.protection("first")?["cut"].take();
+            ensure!(cut["age_ms"].is_number(), "{cut}");
+            Ok(())
+        })?;
+        ACTIVE[3].process(&east, ACTIVE[3].input, Marker::Commit)?;
         wait_until("the links have their verdicts", NOTICED_WITHIN, || {
             check_all(|link| operator.protection(link))
         })?;
