@@ -119,12 +119,12 @@ impl Padder {
         let is_padded = self.gap.offsets() > 0
             && (self.fillers == PadFillers::Cleaner || batch.size_bytes() <= ABSORBED_BYTES_MAX);
         if is_raw && !is_padded && !is_absorbed {
-            self.close_gap()?;
-            self.pieces.push(Piece::Batch(batch, AppendPath::Raw));
-            self.continue_at(header.next_offset());
-            return Ok(());
+            return self.add_raw(batch);
         }
         let uncompressed = decompress(&batch)?;
+        if is_raw && self.fillers != PadFillers::Cleaner && uncompressed.len() > self.batch_bytes_max / 4 {
+            return self.add_raw(batch);
+        }
         for record in Records::new(&header, &uncompressed)? {
             let record = record?;
             if self.is_full() {
@@ -142,6 +142,13 @@ impl Padder {
     pub fn finish(mut self) -> (Vec<Piece>, Result<(), String>) {
         let closed = self.close_gap();
         (self.pieces, closed)
+    }
+
+    fn add_raw(&mut self, batch: RawBatch) -> Result<(), String> {
+        self.close_gap()?;
+        self.continue_at(batch.header.next_offset());
+        self.pieces.push(Piece::Batch(batch, AppendPath::Raw));
+        Ok(())
     }
 
     fn add_record(&mut self, source: &BatchHeader, record: &Record<'_>) -> Result<(), String> {

@@ -116,7 +116,7 @@ fn check_all(assess: impl Fn(&str) -> Result<Value>) -> Result<()> {
     Ok(())
 }
 
-/// A transactional link gets its new topics before a wider link, but has no whole cut while that link has an older one.
+/// A link that asks for cuts gets its new topics before a wider link, but has no whole cut while that link has an older one.
 fn check_beside_wide_link(operator: &Operator, east: &str) -> Result<()> {
     let old = ["pay-old".to_owned()];
     let new = ["pay-new".to_owned()];
@@ -124,7 +124,7 @@ fn check_beside_wide_link(operator: &Operator, east: &str) -> Result<()> {
     create_topics(east, &old, 1, &[])?;
     operator.run(&format!("link create wide --source east --destination west --topics p* {often}"))?;
     operator.wait_active("wide", &old)?;
-    operator.create_link("pay", TRANSACTIONAL)?;
+    operator.run("link create pay --source east --destination west --topics pay* --groups pay* --config failover.consistency=transactional")?;
     create_topics(east, &new, 1, &[])?;
     operator.wait_active("pay", &new)?;
     let mut producer = TransactionalProducer::new(east, &new[0], "pay", PROFILES[1])?;
