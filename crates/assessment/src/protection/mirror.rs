@@ -91,7 +91,9 @@ pub(super) fn single_replica(link: &Link, mirror: &MirrorTopic) -> Option<Findin
             "the first copy has one replica, and Lockstep raises that to {factor} when it has caught up"
         ),
     };
-    Some(Finding::new(FewerReplicas, detail))
+    let mut finding = Finding::new(FewerReplicas, detail);
+    finding.circumstances.is_first_copy = true;
+    Some(finding)
 }
 
 /// A prefix gets only markers until its mirror asks to be hidden, unless the link or an older node does without that.

@@ -15,7 +15,9 @@ impl Assessment {
     pub fn describe_loss(&self) -> String {
         // A promotion's plan shows the lag that it waits for, which includes markers and compacted records.
         let is_lag = matches!(self.scope, Scope::Forecast(StopKind::Promote));
-        let mut text = self.loss.amount(if is_lag { "offset" } else { "record" });
+        // Only topics with transactions have a cut, and up to half of their offsets are markers.
+        let has_markers = self.cut.is_some() && self.loss.offsets_min > 0;
+        let mut text = self.loss.amount(if is_lag || has_markers { "offset" } else { "record" });
         if self.findings.iter().any(|finding| finding.effect() == Effect::LeavesOut) {
             text.push_str(", not counting what an operator chose to leave out");
         }

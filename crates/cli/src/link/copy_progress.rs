@@ -1,5 +1,6 @@
 //! Shows the progress of a link's first copy, and follows it for `--wait`.
 
+use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -39,7 +40,8 @@ impl CopyWait {
                         print_message(&format!("Link '{}': {}.", link.name, progress.summary));
                         return Ok(());
                     }
-                    match progress.topics >= topics_min {
+                    // The caption continues a bar, which only a terminal gets.
+                    match progress.topics >= topics_min && io::stderr().is_terminal() {
                         true => (Some(share(progress)), caption(progress)),
                         false => (None, progress.summary.clone()),
                     }

@@ -59,6 +59,10 @@ pub fn fix(kind: ProblemKind, circumstances: Circumstances, link: &Link, topic: 
         ProblemKind::OffsetsNotOrdered if circumstances.is_first_copy && !link.is_paused() => {
             "This ends with the first copy, which 'lockstep link describe LINK --wait' follows."
         }
+        ProblemKind::FewerReplicas if circumstances.is_first_copy => {
+            "Wait for the replicas. To add them before the copy has caught up, run 'lockstep link update LINK --config \
+             gap.fill.single.replica.ms=-1'."
+        }
         _ => row(kind).fix,
     };
     let fix = with_link(fix, &link.name);

@@ -180,7 +180,7 @@ table! {
         "A mirror has fewer replicas than its source or than its min.insync.replicas, or it lacks its source's \
          min.insync.replicas on a link that does not copy that config.",
         "The loss of a broker at the destination can lose records.",
-        "Wait if Lockstep adds the replicas after a first copy. Otherwise add them with kafka-reassign-partitions.sh. To copy min.insync.replicas, add others to the link's \
+        "Add replicas with kafka-reassign-partitions.sh, unless Lockstep adds them after a first copy. To copy min.insync.replicas, add others to the link's \
          topic.config.sync.include. To accept fewer replicas, set its mirror.replication.factor to their number. \
          Set it to 1 for a destination that keeps its records in shared storage, such as AutoMQ.";
     WritesDenied(Error, Incomplete) in WritesDenied:
@@ -383,7 +383,8 @@ table! {
     NotConsistent(Warning, Incomplete) in NotConsistent:
         "The link's topics have transactions, but a failover would not land on a consistent cut, or has not.",
         "Consumers can see a part of a transaction.",
-        "Remove the cause while the source responds, and use 'lockstep link failover LINK'. Applications that share \
+        "A new mirror joins the cut by itself once it has caught up. Remove any other cause while the source responds. \
+         Only a failover of the whole link lands on the cut. Applications that share \
          a topic need one link together. To accept split transactions, set failover.consistency=ordered. After a \
          failover that is not consistent, rebuild the applications' state from their input, or check their results.";
     CutOld(Error, HidesLoss) in CutOld:

@@ -331,7 +331,7 @@ pub fn mirror(report: &Report<'_>, mirror: &MirrorTopic) -> Resource<MirrorRow> 
         config_overrides: redacted_configs(&data_path::config::topic::overrides::shown(&mirror.configs)),
         replication_factor: mirror.replication_factor,
         source_layout: mirror.facts.source.map(topics::layout),
-        mirror_layout: mirror.facts.destination.map(topics::layout),
+        mirror_layout: topics::mirror_layout(link, mirror),
         creation_configs: creation::configs(link, mirror),
         start_offsets: if start_offsets.clone().any(|start| start > 0) {
             start_offsets.collect()

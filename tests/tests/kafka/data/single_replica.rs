@@ -65,6 +65,11 @@ fn a_backlog_is_copied_to_one_replica_and_then_to_all() {
                 Ok(())
             })?;
             ensure!(own_topic_configs(&west.bootstrap(), TOPIC)?["min.insync.replicas"] == "1");
+            wait_until("the mirror shows its replica", LIMIT, || {
+                let layout = node.mirror_json(WEST, LINK, TOPIC)?["mirror_layout"].take();
+                ensure!(layout["replicas"] == 1, "{layout}");
+                Ok(())
+            })?;
 
             west.kill(2)?;
             west.restart(2)?;

@@ -169,7 +169,9 @@ impl CutBench {
         let topics =
             ["in", "out", "book-repartition", "book-changelog"].map(|name| format!("{LEDGER}-{name}"));
         for (topic, policy) in topics.iter().zip(["delete", "delete", "delete", "compact"]) {
-            source.create_topic_with(topic, LEDGER_PARTITIONS, &[("cleanup.policy", policy)])?;
+            // Streams gives its repartition topics no retention limit, which tells their purges from a loss.
+            let configs = [("cleanup.policy", policy), ("retention.ms", "-1")];
+            source.create_topic_with(topic, LEDGER_PARTITIONS, &configs)?;
         }
         let (bootstrap, directory) = (self.clusters.source.plain(), self.directory.path.join("streams"));
         let _streams = spawn_ledgers(&[LEDGER], version, &LEDGER_SETTINGS, bootstrap, &directory)?;
