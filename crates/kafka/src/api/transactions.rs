@@ -12,6 +12,7 @@ use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnT
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, ProducerId, TransactionalId, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -21,7 +22,7 @@ use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, I64, Str, Tags};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection, Gate};
+use crate::net::connection::{Api, Connection, Gate, PendingResponse};
 
 pub(crate) static ADD_PARTITIONS_TO_TXN: Api = api!(
     AddPartitionsToTxn,
@@ -130,8 +131,8 @@ pub async fn write_markers(
         producer,
         count,
     };
-    let codes =
-        write_markers_to_many(connection, &partitions.iter().map(markers).collect::<Vec<_>>(), gate).await?;
+    let markers = Vec::from_iter(partitions.iter().map(markers));
+    let codes = marker_codes(connection, &markers, start_markers(connection, &markers, gate).await?).await?;
     match partitions.iter().zip(codes).find_map(|(partition, code)| Some((partition, code?))) {
         Some((partition, code)) => {
             Err(Error::Broker { what: format!("WriteTxnMarkers of {topic}[{partition}]"), code })
@@ -149,18 +150,31 @@ pub struct Markers {
     pub count: usize,
 }
 
-/// Writes markers to many partitions of one leader with one request. Returns the error code of each entry of
-/// `markers`. The broker reports only the result of the partition's marker that completed last.
+/// Submits one request with markers for many partitions of one leader. The broker handles a later request of the
+/// connection only after it has responded.
 ///
 /// # Errors
-/// Returns the errors of [`Connection::call`].
-pub async fn write_markers_to_many(
+/// Returns the errors of [`Connection::start`].
+pub async fn start_markers(
     connection: &Connection,
     markers: &[Markers],
     gate: Option<Gate>,
-) -> Result<Vec<Option<ErrorCode>>, Error> {
+) -> Result<PendingResponse, Error> {
     let request = WriteTxnMarkersRequest::default().with_markers(request_entries(markers));
-    let response = connection.call_gated(&WRITE_TXN_MARKERS, &request, gate).await?;
+    connection.start_call(&WRITE_TXN_MARKERS, &request, gate).await
+}
+
+/// Returns the error code of each entry of `markers`. The broker reports only the result of the partition's marker that
+/// completed last.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn marker_codes(
+    connection: &Connection,
+    markers: &[Markers],
+    mut reply: PendingResponse,
+) -> Result<Vec<Option<ErrorCode>>, Error> {
+    let response: WriteTxnMarkersResponse = connection.decode(&WRITE_TXN_MARKERS, reply.wait().await?)?;
     let mut codes: BTreeMap<(i32, &str), Option<ErrorCode>> = BTreeMap::new();
     for topic in response.markers.iter().flat_map(|marker| &marker.topics) {
         for row in &topic.partitions {

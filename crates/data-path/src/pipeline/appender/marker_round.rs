@@ -1,5 +1,5 @@
-//! Runs one *marker round*: a WriteTxnMarkers request for the gaps of many partitions of one broker, and then a
-//! ListOffsets request that confirms where the logs end.
+//! Runs one *marker round*: a WriteTxnMarkers request for the gaps of many partitions of one broker, and right
+//! behind it a ListOffsets request that confirms where the logs end.
 //!
 //! Markers are never resent. A response has one code for all markers of a partition, so only the log end proves that
 //! several were written. It proves that even if the response is lost. The round does not use the transaction
@@ -43,7 +43,8 @@ impl DestinationBroker {
         Self { client, id, markers: Arc::default() }
     }
 
-    /// Returns a connection that carries only markers. No quota counts markers, so the broker never mutes it.
+    /// Returns a connection that carries only the rounds. A round begins after the last one's read has its response, so no
+    /// marker waits in a socket that this read has muted.
     async fn marker_connection(&self) -> Result<Connection, Error> {
         let mut slot = self.markers.lock().await;
         let usable =
@@ -88,15 +89,13 @@ pub(super) async fn run(broker: DestinationBroker, fills: Vec<PartitionFill>, ga
         Ok(connection) => connection,
         Err(error) => return unsent(GapFillError::Unreachable { reason: error.to_string() }),
     };
-    let markers: Vec<Markers> = fills.iter().map(|fill| fill.markers.clone()).collect();
-    let sent_at = Instant::now();
     let without_response = |reason: &str, found: &LogEnds| {
         let outcomes = fills.iter().map(|fill| fill.outcome(Err(reason), found)).collect();
         RoundResult { outcomes, latency: None }
     };
     let response = tokio::select! {
         biased;
-        response = transactions::write_markers_to_many(&connection, &markers, Some(gate)) => response,
+        response = write_and_read(&connection, &fills, gate) => response,
         found = wait_for_log_ends(&broker, &fills) => {
             // The broker reads no further request from this connection until it has responded.
             *broker.markers.lock().await = None;
@@ -104,29 +103,47 @@ pub(super) async fn run(broker: DestinationBroker, fills: Vec<PartitionFill>, ga
         }
     };
     match response {
-        Ok(codes) => {
-            let latency = Some(sent_at.elapsed());
-            let found = match fills.iter().any(|fill| fill.needs_read) {
-                true => read_log_ends(&broker, &fills, false).await,
-                false => LogEnds::default(),
-            };
-            let outcomes =
-                fills.iter().zip(codes).map(|(fill, code)| fill.outcome(Ok(code), &found)).collect();
-            RoundResult { outcomes, latency }
-        }
+        Ok(result) => result,
         Err(Error::NotSent { .. }) => unsent(GapFillError::NotSent),
         Err(error) => {
             tokio::time::sleep(REPLICATION_WAIT).await;
-            without_response(&error.to_string(), &read_log_ends(&broker, &fills, true).await)
+            without_response(&error.to_string(), &read_log_ends(&broker, &fills).await)
         }
     }
+}
+
+async fn write_and_read(
+    connection: &Connection,
+    fills: &[PartitionFill],
+    gate: Gate,
+) -> Result<RoundResult, Error> {
+    let markers = Vec::from_iter(fills.iter().map(|fill| fill.markers.clone()));
+    // The governor must not take the mute of the last read for a slow broker.
+    let sent_at = connection.muted_until().unwrap_or_else(Instant::now);
+    let reply = transactions::start_markers(connection, &markers, Some(gate)).await?;
+    let written =
+        async { (transactions::marker_codes(connection, &markers, reply).await, sent_at.elapsed()) };
+    let read = async {
+        let partitions = Vec::from_iter(fills.iter().filter(|fill| fill.needs_read).map(PartitionFill::at));
+        if partitions.is_empty() {
+            Ok(Vec::new())
+        } else {
+            offsets::end_offsets(connection, &partitions).await
+        }
+    };
+    let ((codes, latency), ends) = tokio::join!(biased; written, read);
+    let codes = codes?;
+    let ends = ends.inspect_err(|error| tracing::info!(%error, "cannot read the log ends behind markers"));
+    let found = LogEnds { ends: ends.into_iter().flatten().collect(), ..LogEnds::default() };
+    let outcomes = fills.iter().zip(codes).map(|(fill, code)| fill.outcome(Ok(code), &found)).collect();
+    Ok(RoundResult { outcomes, latency: Some(latency) })
 }
 
 /// Returns once the logs show that the broker has executed the request for every partition that it still leads.
 async fn wait_for_log_ends(broker: &DestinationBroker, fills: &[PartitionFill]) -> LogEnds {
     loop {
         tokio::time::sleep(OVERDUE_CHECK_INTERVAL).await;
-        let found = read_log_ends(broker, fills, true).await;
+        let found = read_log_ends(broker, fills).await;
         let mut led = fills.iter().filter(|fill| found.ends.contains_key(&fill.markers.partition));
         if !found.ends.is_empty() && led.all(|fill| fill.is_replicated(&found)) {
             return found;
@@ -134,21 +151,14 @@ async fn wait_for_log_ends(broker: &DestinationBroker, fills: &[PartitionFill]) 
     }
 }
 
-/// Reads the log ends. The high watermarks are needed only if no response has confirmed the replication.
-async fn read_log_ends(
-    broker: &DestinationBroker,
-    fills: &[PartitionFill],
-    with_high_watermarks: bool,
-) -> LogEnds {
-    let partitions: Vec<_> =
-        fills.iter().map(|fill| (fill.markers.partition.clone(), fill.leader_epoch)).collect();
+/// Reads the log ends on another connection. Only the high watermarks prove a replication that no response has confirmed.
+async fn read_log_ends(broker: &DestinationBroker, fills: &[PartitionFill]) -> LogEnds {
+    let partitions = Vec::from_iter(fills.iter().map(PartitionFill::at));
     let read = async {
         let connection = broker.client.control(broker.id).await?;
         let mut found = LogEnds::default();
         found.ends.extend(offsets::end_offsets(&connection, &partitions).await?);
-        if with_high_watermarks {
-            found.high_watermarks.extend(offsets::high_watermarks(&connection, &partitions).await?);
-        }
+        found.high_watermarks.extend(offsets::high_watermarks(&connection, &partitions).await?);
         Ok(found)
     };
     read.await.unwrap_or_else(|error: Error| {
@@ -158,6 +168,10 @@ async fn read_log_ends(
 }
 
 impl PartitionFill {
+    fn at(&self) -> (TopicPartition, i32) {
+        (self.markers.partition.clone(), self.leader_epoch)
+    }
+
     fn is_replicated(&self, found: &LogEnds) -> bool {
         let reached = [&found.ends, &found.high_watermarks]
             .map(|offsets| offsets.get(&self.markers.partition).copied());

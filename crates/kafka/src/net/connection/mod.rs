@@ -250,13 +250,34 @@ impl Connection {
         frame_bytes_max: usize,
         gate: Option<Gate>,
     ) -> Result<R::Response, Error> {
+        let mut reply = self.encode_and_start(api, request, timeout, frame_bytes_max, gate).await?;
+        self.decode::<R::Response>(api, reply.wait().await?)
+    }
+
+    /// Submits the request of a [`call_gated`](Self::call_gated). Later requests follow it on the connection.
+    pub(crate) async fn start_call<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        gate: Option<Gate>,
+    ) -> Result<PendingResponse, Error> {
+        self.encode_and_start(api, request, self.shared.request_timeout, CONTROL_FRAME_BYTES_MAX, gate).await
+    }
+
+    async fn encode_and_start<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        timeout: Duration,
+        frame_bytes_max: usize,
+        gate: Option<Gate>,
+    ) -> Result<PendingResponse, Error> {
         let (version, ..) = self.version(api)?;
         let mut body = BytesMut::new();
         request
             .encode(&mut body, version)
             .map_err(|e| self.protocol_error(format!("cannot encode the {} request: {e}", api.name)))?;
-        let mut reply = self.start_gated(api, vec![body.freeze()], frame_bytes_max, timeout, gate).await?;
-        self.decode::<R::Response>(api, reply.wait().await?)
+        self.start_gated(api, vec![body.freeze()], frame_bytes_max, timeout, gate).await
     }
 
     /// Submits a request without waiting for its response. The caller awaits the response through the

@@ -55,6 +55,7 @@ impl RequestKind {
                 | K::AlterShareGroupOffsets
                 | K::AlterConfigs
                 | K::IncrementalAlterConfigs
+                | K::AlterPartitionReassignments
                 | K::DeleteRecords
                 | K::CreateAcls
                 | K::DeleteAcls
