@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use data_path::support::partition_locks::PartitionLocks;
+use kafka::TopicMetadata;
 use kafka::api::fetch::TopicPartition;
 use offset_rules::history::Snapshot;
 use offset_rules::ledger::Ledger;
@@ -17,7 +18,6 @@ use tokio::time::Instant;
 
 use super::known_rules::{LinkRules, ProbeMemory};
 use super::ready_mirrors::ReadyMirrors;
-use crate::lifecycle::single_replica::CreatedTopic;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
@@ -52,6 +52,12 @@ pub struct SyncLocks {
     pub(crate) cleared_starts: Mutex<BTreeMap<TopicPartition, i64>>,
     /// The new topics for which a single replica has not been considered yet.
     pub(crate) created_topics: Mutex<BTreeMap<Arc<str>, CreatedTopic>>,
+}
+
+/// A topic that a set-up has created with several replicas.
+pub(crate) struct CreatedTopic {
+    pub source: TopicMetadata,
+    pub topic: TopicMetadata,
 }
 
 impl SyncLocks {

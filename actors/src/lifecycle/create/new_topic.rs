@@ -15,9 +15,9 @@ use super::set::{SetResult, destination_metadata};
 use super::state::SetUp;
 use super::{SetupError, configs, take_over};
 use crate::lifecycle::empty_logs;
-use crate::lifecycle::single_replica::CreatedTopic;
 use crate::lifecycle::start_offset::CleanupPolicyMode;
 use crate::sync::context::LinkContext;
+use crate::sync::locks::CreatedTopic;
 use crate::sync::set_up_wait::SetUpWait;
 use crate::sync::wait::Wait;
 

@@ -34,18 +34,13 @@ use self::moves::{Moves, Pace};
 use super::preflight::MirrorPlan;
 use super::start_offset::read_source_logs;
 use crate::sync::context::LinkContext;
+use crate::sync::locks::CreatedTopic;
 use crate::sync::runner::{LinkTask, Schedule};
 
 const COPYING_INTERVAL: Duration = Duration::from_secs(2);
 const MOVING_INTERVAL: Duration = Duration::from_millis(250);
 const READERS_INTERVAL: Duration = Duration::from_secs(30);
 const SAMPLES_AT_ONCE: usize = 4;
-
-/// A topic that a set-up has created with several replicas.
-pub(crate) struct CreatedTopic {
-    pub source: TopicMetadata,
-    pub topic: TopicMetadata,
-}
 
 #[derive(Default)]
 pub(crate) struct SingleReplicaTask {

@@ -9,6 +9,7 @@ use crate::link_operation::{Operations, Phase};
 use crate::revocations::Revocations;
 use crate::risks::RiskKind;
 use crate::schemas::SchemaSync;
+use crate::single_replica::{ReplicaPhase, SingleReplica, SingleReplicas};
 use crate::transactions::Transactions;
 use crate::unfinished::UnfinishedStops;
 use crate::write_blocks::{BlockState, WriteBlock};
@@ -53,6 +54,7 @@ impl LinkRecord {
             kept_copies: previous.kept_copies.update(&link.kept_copies),
             operations: of_operations(link),
             cuts: of_cuts(link),
+            single_replicas: of_single_replicas(link),
             schemas: SchemaSync {
                 term: 0,
                 wanted_pass: 0,
@@ -118,6 +120,13 @@ fn of_operations(link: &Link) -> Operations {
         _ => link.operations.has_ended_auto_create,
     };
     Operations { has_ended_auto_create, ..Operations::default() }
+}
+
+/// The copy may have ended since, so a new fleet only adds the replicas.
+fn of_single_replicas(link: &Link) -> SingleReplicas {
+    let own = link.single_replicas.iter().filter(|(topic, _)| link.mirrors.contains_key(*topic));
+    let adding = |single: &SingleReplica| SingleReplica { phase: ReplicaPhase::Adding, ..single.clone() };
+    own.map(|(topic, single)| (topic.clone(), Arc::new(adding(single)))).collect()
 }
 
 /// A cut changes every second, so the record has only what the removal of the staging topics needs.

@@ -279,6 +279,24 @@ fn no_failover_claims_the_cut_of_the_lost_fleet() {
 }
 
 #[test]
+fn a_new_fleet_adds_the_replicas_of_a_first_copy_and_removes_none() {
+    use catalog::single_replica::{ReplicaPhase, ReplicaStep, SingleReplica};
+    let mut old = old_fleet(&[]);
+    let single = SingleReplica {
+        producer: orders_mut(&mut old).producer.expect("set up"),
+        topic_id: TopicId::NONE,
+        replicas: vec![vec![1, 2]],
+        min_in_sync: 2,
+        is_min_set_on_topic: false,
+        phase: ReplicaPhase::Removing,
+    };
+    let step = ReplicaStep::Begin(Arc::new(single.clone()));
+    apply_ok(&mut old, Action::AdvanceSingleReplica { mirror: key("orders"), step });
+    let adding = SingleReplica { phase: ReplicaPhase::Adding, ..single };
+    assert_eq!(*link_mut(&mut recovered(&old)).single_replicas["orders"], adding);
+}
+
+#[test]
 fn a_promotion_that_was_not_final_ends_and_its_block_stays_known() {
     let mut old = old_fleet(&[]);
     let request = OperationRequest::Promote { blocks_writes: true, back: None };

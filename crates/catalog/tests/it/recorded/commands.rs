@@ -356,6 +356,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RequestRescue { link: LinkId("l".into()), command: catalog::rescue::RescueCommand::Block(vec!["t".into()]) },
         Action::AdvanceRescue { link: LinkId("l".into()), number: 1, step: catalog::rescue::RescueStep::Open("t".into()) },
         Action::RecordTransactions { mirror: catalog::MirrorKey { link: LinkId("l".into()), topic: "t".into() }, producer: catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 } },
+        Action::AdvanceSingleReplica { mirror: catalog::MirrorKey { link: LinkId("l".into()), topic: "t".into() }, step: catalog::single_replica::ReplicaStep::End(catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 }) },
     ]
 }
 

@@ -128,14 +128,15 @@ pub mod tests {
         use kafka::record::split::{PadFillers, Padding, SplitOptions, split_with};
         const CONTROL: i16 = 0x30;
         const TRANSACTIONAL: i16 = 0x10;
+        const GZIP: i16 = 1;
         let records = batch_at(20, 20, -1);
         let padding =
             Padding { fillers: PadFillers::Record { is_compacted: false }, batch_bytes_max: 1 << 20 };
         let options = SplitOptions { padding: Some(padding), ..SplitOptions::default() };
-        let pieces = split_with(&batch_bytes(0, 20, -1).into(), 10, Vec::new(), options).pieces;
+        let pieces = split_with(&batch_bytes(GZIP, 20, -1).into(), 10, Vec::new(), options).pieces;
         let [Piece::Padded(padded)] = &pieces[..] else { panic!("{pieces:?}") };
         assert!(has_records(&padded.batch));
-        for source in [batch_with(CONTROL, 10, 9), batch_with(TRANSACTIONAL, 10, 9), records] {
+        for source in [batch_with(CONTROL, 10, 9), batch_with(TRANSACTIONAL | GZIP, 10, 9), records] {
             assert_eq!(compare_batches(&padded.batch, &source), Ok(()));
         }
         assert!(compare_batches(&padded.batch, &batch_with(CONTROL, 20, 9)).is_err());

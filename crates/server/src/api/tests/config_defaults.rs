@@ -34,6 +34,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             settings::topic::LinkFactor::from_configs(configs),
             temporary_cleanup_policy::markers_max(configs),
             link_keys::GAP_FILL_PREFIX.keyword(configs),
+            link_keys::GAP_FILL_SINGLE_REPLICA_MS.number(configs),
             link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),
             (
                 log_starts::is_enabled(configs),
