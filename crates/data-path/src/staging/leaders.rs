@@ -26,6 +26,24 @@ impl Leaders {
     /// Every topic must exist, except the internal ones, which Kafka creates at their first use.
     pub async fn find(side: &'static str, client: &Client, topics: &[&str]) -> Result<Self, String> {
         let metadata = client.metadata(Some(topics)).await.map_err(|error| format!("the {side}: {error}"))?;
+        Self::of(side, client, metadata, topics)
+    }
+
+    /// Takes only one partition. Each partition of a topic has such a value, so its size must not grow with the topic.
+    pub async fn find_one(side: &'static str, client: &Client, at: &TopicPartition) -> Result<Self, String> {
+        let TopicPartition { topic, partition } = at;
+        let mut metadata =
+            client.metadata(Some(&[topic])).await.map_err(|error| format!("the {side}: {error}"))?;
+        for found in metadata.topics.values_mut().flatten() {
+            let known = found.partitions.get(partition).cloned();
+            let known =
+                known.ok_or_else(|| format!("topic '{topic}' at the {side} has no partition {partition}"))?;
+            found.partitions = Arc::new([(*partition, known)].into_iter().collect());
+        }
+        Self::of(side, client, metadata, &[topic])
+    }
+
+    fn of(side: &'static str, client: &Client, metadata: Metadata, topics: &[&str]) -> Result<Self, String> {
         let mut partitions = BTreeMap::new();
         for name in topics {
             let found =
@@ -65,14 +83,6 @@ impl Leaders {
         match self.partitions.range(at(0)..at(i32::MAX)).count() == count {
             true => Ok(()),
             false => Err(format!("topic '{topic}' at the {} has fewer than {count} partitions", self.side)),
-        }
-    }
-
-    /// Forgets all other partitions.
-    pub fn keep_only(&mut self, at: &TopicPartition) {
-        self.partitions.retain(|known, _| known == at);
-        for topic in self.metadata.topics.values_mut().flatten() {
-            Arc::make_mut(&mut topic.partitions).retain(|index, _| *index == at.partition);
         }
     }
 

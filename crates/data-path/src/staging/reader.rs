@@ -34,9 +34,7 @@ fn fetch_bytes(offsets: Range<i64>) -> usize {
 
 impl Reader {
     pub async fn open(client: &Client, at: TopicPartition) -> Result<Self, String> {
-        let mut leaders = Leaders::find("destination", client, &[&at.topic]).await?;
-        leaders.keep_first(&at.topic, at.partition as usize + 1)?;
-        leaders.keep_only(&at);
+        let leaders = Leaders::find_one("destination", client, &at).await?;
         Ok(Self { client: client.clone(), leaders, at, cursor: 0 })
     }
 

@@ -151,7 +151,8 @@ struct CutBench {
 impl CutBench {
     fn measure_single_brokers(&self, arguments: &Arguments) -> Result<Report> {
         let ages = self.sample_ages(&arguments.ground.kafka).context("the Streams load")?;
-        eprintln!("the cut's median age is {} s", number(median(&ages), 2));
+        let [middle, greatest] = [median(&ages), percentile(&ages, 100.0)].map(|age| number(age, 2));
+        eprintln!("the cut's age has a median of {middle} s and a maximum of {greatest} s");
         let round = |round| {
             Ok(Round {
                 partition: self.copy("partition", round)?,

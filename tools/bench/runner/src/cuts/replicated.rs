@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 use harness::wait_until;
 use test_client::batch::Record;
 
-use super::{CutBench, LIMIT, TICK, TRANSACTIONAL, cut_age_seconds};
+use super::{CutBench, LIMIT, MEMORY_MAX_MIB, MIB, TICK, TRANSACTIONAL, cut_age_seconds};
 use crate::goals::{Goal, at_most};
 use crate::report::number;
 use crate::stats::percentile;
@@ -19,6 +19,8 @@ const CURRENT_MAX_SECONDS: f64 = 10.0;
 const COMMIT_DELAY_MAX_SECONDS: f64 = 5.0;
 
 const PARTITIONS: u32 = 500;
+/// The memory that a partition may take besides its records.
+const PARTITION_MIB_MAX: f64 = 0.1;
 const PARTITIONS_PER_TRANSACTION: usize = 25;
 /// Each partition gets one such batch a second, which makes 5 MB/s.
 const BATCH_RECORDS: usize = 10;
@@ -133,6 +135,12 @@ impl CutBench {
         let [median, high, greatest] = [50.0, 99.0, 100.0].map(|rank| number(percentile(&ages, rank), 2));
         eprintln!(
             "the cut's age has a median of {median} s, a 99th percentile of {high} s and a maximum of {greatest} s"
+        );
+        let peak_mib = crate::proc::memory_peak_bytes(node.pid()?)? as f64 / MIB;
+        eprintln!("the node's memory had a peak of {peak_mib:.0} MiB");
+        ensure!(
+            peak_mib <= MEMORY_MAX_MIB + f64::from(partitions) * PARTITION_MIB_MAX,
+            "the node took {peak_mib:.0} MiB"
         );
         let taken = load.join().map_err(|_| anyhow!("the load has panicked"))??;
         ensure!(taken <= f64::from(planned) * LOAD_DELAY_MAX, "the load of {planned} s took {taken:.0} s");
