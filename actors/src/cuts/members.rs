@@ -21,7 +21,7 @@ use crate::sync::acls::read_only::staging_readers::exposure;
 use crate::sync::context::LinkContext;
 
 /// One node stages all partitions of a link, and every seal describes them.
-const PARTITIONS_MAX: usize = 10_000;
+const PARTITIONS_MAX: usize = 9_000;
 /// A mirror has caught up if it reaches its source's high watermarks within this time, or within this time after
 /// the open transactions below them have ended.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);

@@ -65,7 +65,7 @@ pub struct Arguments {
     #[arg(long)]
     replicated: bool,
     /// Measure only the wide load, on this many partitions with one replica
-    #[arg(long, value_name = "N", conflicts_with = "replicated", value_parser = clap::value_parser!(u32).range(25..=9_900))]
+    #[arg(long, value_name = "N", conflicts_with = "replicated", value_parser = clap::value_parser!(u32).range(25..=9_000))]
     partitions: Option<u32>,
     /// Directory for the single brokers' logs. In memory, no disk disturbs the rates
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
