@@ -46,6 +46,8 @@ pub fn configure(options: &mut SimOptions) {
     configs.insert("mirror.replication.factor".into(), "source".into());
     if !options.seed.is_multiple_of(2) {
         configs.insert(RETENTION_KEY.into(), RETENTION_MS.into());
+        // No copy expires within the link's delay.
+        configs.insert(catalog::Link::DELETION_DELAY_KEY.into(), RETENTION_MS.into());
     }
 }
 
