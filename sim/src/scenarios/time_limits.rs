@@ -73,6 +73,12 @@ enum MuteBehavior {
     WithoutResponse,
 }
 
+/// Returns the options of a seed that is reserved for markers that arrive too late. Few other seeds have them.
+pub fn options_of(seed: u64) -> Option<SimOptions> {
+    const SEEDS: std::ops::Range<u64> = 28_000_000_000..29_000_000_000;
+    SEEDS.contains(&seed).then(|| TimeLimitScene::TooLateMarkers.apply(SimOptions::without_scene(seed)))
+}
+
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
     if options.nodes > NODES_MAX || options.busy_destination.is_some() || !rng.percent(PERCENT) {
         return options;

@@ -108,6 +108,8 @@ pub async fn delay_command(stage: &Stage) -> Result<()> {
 pub fn configure_stale_leader(options: &mut SimOptions) {
     options.topics[0].replication = 3;
     options.busy = STALE_TIME + WATCH_TIME;
+    // The groups of the unreachable brokers would hold the promotion back too.
+    options.link_configs.insert("consumer.offset.sync.enable".into(), "false".into());
 }
 
 /// During a promotion, the node reaches only a former leader, whose log looks quiet while producers write elsewhere.

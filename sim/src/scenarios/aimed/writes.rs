@@ -63,6 +63,10 @@ pub async fn refuse_unguarded(stage: &Stage) -> Result<()> {
     source.wait_for_mirror().await?;
     let mut requests = 0;
     stage.destination.interceptors().add(move |_: &Caller, request: &ProduceRequest| {
+        // The link's recovery record is written with Produce requests too.
+        if request.topic_data.iter().any(|topic| topic.name.starts_with("__")) {
+            return Fault::Pass;
+        }
         requests += 1;
         match requests {
             // The response reports no throttle time, so the owner keeps sending.

@@ -194,6 +194,7 @@ impl SimOptions {
             aimed::options_of,
             super::company::options_of,
             super::splits::options_of,
+            super::time_limits::options_of,
         ];
         if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;
