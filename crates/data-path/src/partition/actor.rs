@@ -98,6 +98,7 @@ impl Actor for PartitionMirror {
         mut arguments: Box<PartitionArguments>,
     ) -> Result<Box<PartitionActorState>, ActorProcessingErr> {
         let PartitionArguments { unclean, wait, instance, .. } = *arguments;
+        arguments.context.displaced_at = *arguments.stats.displaced_at.lock();
         if unclean {
             // The part of the wait that exceeds the ambiguity wait covers the former owner's lease.
             arguments.context.late_writes =
@@ -171,6 +172,7 @@ impl Actor for PartitionMirror {
                 state.lost_in_flight_to = state.lost_in_flight_to.max(sent_to);
             }
         }
+        *state.arguments.stats.displaced_at.lock() = state.arguments.context.displaced_at;
         state.cleanings += u32::from(matches!(event, PartitionEvent::FillersEnded { .. }));
         logging::log_event(&state.arguments.mirror.topic, state.arguments.partition, &event);
         let end = state.arguments.stats.mirror_end.load(Ordering::Relaxed);

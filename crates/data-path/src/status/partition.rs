@@ -129,6 +129,9 @@ pub struct PartitionStats {
     pub guarded: AtomicBool,
     /// True if the partition was asked to stop and has exceeded the time allowed for that.
     pub is_stop_overdue: AtomicBool,
+    /// The offset from which a longer log than expected has not been compared with the source yet. It is kept here so that
+    /// it outlasts the partition's actor, which restarts when its mirror joins a cut.
+    pub displaced_at: Mutex<Option<i64>>,
     pub throttle: QuotaWait,
     /// The bytes between fetch and acknowledgement.
     pub outstanding_bytes: Arc<AtomicUsize>,
@@ -186,6 +189,7 @@ impl Default for PartitionStats {
             brokers: Mutex::default(),
             guarded: AtomicBool::new(false),
             is_stop_overdue: AtomicBool::new(false),
+            displaced_at: Mutex::default(),
             throttle: QuotaWait::default(),
             outstanding_bytes: Arc::default(),
             slow_chunks: Arc::default(),

@@ -225,7 +225,14 @@ async fn resume_and_connect(
 ) -> Result<Resumed, ResumeError> {
     let clusters = pipeline.clusters();
     let retry = |e: kafka::Error| ResumeError::Action(ErrorAction::Retry { message: e.to_string() });
+    let record = async |Prefix { log_start, .. }| {
+        let action = Action::SetPrefix { mirror: mirror.clone(), partition, assignment_epoch, log_start };
+        catalog.submit_with_retry(action).await.map_err(|e| e.to_string())
+    };
     if let Some(staging_topic) = &context.staging_topic {
+        if held::needs_source(catalog, mirror, context) {
+            Box::pin(check::find_resume_point(clusters, locks, context, findings, record)).await?;
+        }
         let resume_point =
             Box::pin(held::find_resume_point(clusters, catalog, mirror, context, findings)).await?;
         let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
@@ -236,13 +243,7 @@ async fn resume_and_connect(
             lease_generation,
         });
     }
-    let mirror = mirror.clone();
-    let set_prefix = move |log_start| Action::SetPrefix { mirror, partition, assignment_epoch, log_start };
-    let resume_point =
-        check::find_resume_point(clusters, locks, context, findings, async |prefix: Prefix| {
-            catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
-        })
-        .await?;
+    let resume_point = check::find_resume_point(clusters, locks, context, findings, record).await?;
     let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
     let feeder = match resume_point.feed {
         Feed::Source => {
