@@ -121,15 +121,20 @@ pub(super) async fn explain(
             || previous.header.last_offset() < context.adopted_end;
         batch = previous;
     }
-    earliest
-        .or_else(|| if is_all_from_lockstep { marker_error(context, &tail.header) } else { None })
-        .unwrap_or(failure)
+    if earliest.is_none() && is_all_from_lockstep {
+        earliest = marker_error(destination, context, &tail.header).await;
+    }
+    earliest.unwrap_or(failure)
 }
 
-/// Returns the failure if the last run found the log longer than expected, and the log ends in one of
-/// Lockstep's markers.
-fn marker_error(context: &ResumeContext, tail: &BatchHeader) -> Option<ResumeError> {
-    let first = context.displaced_at.filter(|first| tail.is_control() && *first <= tail.last_offset())?;
+/// Returns the failure if the last run found the log longer than expected, and a marker stands at the expected end.
+async fn marker_error(
+    destination: &ConnectedLeader,
+    context: &ResumeContext,
+    tail: &BatchHeader,
+) -> Option<ResumeError> {
+    let first = context.displaced_at.filter(|first| *first <= tail.last_offset())?;
+    read(destination, context, first).await.filter(|batch| batch.header.is_control())?;
     let last = tail.last_offset();
     let message = format!(
         "Lockstep's own gap markers were written twice: the mirror should have ended at offset {first}, and offsets \

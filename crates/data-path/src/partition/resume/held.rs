@@ -1,5 +1,6 @@
 //! The resume check of a held mirror (ADR 26). It asks only the destination, because a failover must resume the partition
-//! without the source. The task that stages the records checks the source's log.
+//! without the source. The task that stages the records checks the source's log, and a log that was found too long is also
+//! compared with the source.
 
 use catalog::{MirrorError, MirrorKey};
 use kafka::record::filler_timestamp::NO_TIMESTAMP;
@@ -17,15 +18,6 @@ use crate::partition::resume_point::ResumePoint;
 use crate::partition::{late_write, leader};
 use crate::staging;
 use crate::support::catalog_port::CatalogPort;
-
-/// Returns true if a late write may have displaced records from before the mirror was held, which only the source has.
-pub(super) fn needs_source(catalog: &dyn CatalogPort, key: &MirrorKey, context: &ResumeContext) -> bool {
-    let Some(offset) = context.displaced_at else { return false };
-    let applied = catalog.applied();
-    let mirror = applied.catalog.mirror(key);
-    let sealed = mirror.and_then(|mirror| mirror.sealed_partition(context.mirror.partition as usize));
-    sealed.is_none_or(|sealed| sealed.terms.range(..=offset).next().is_none())
-}
 
 pub(super) async fn find_resume_point(
     clusters: &LinkClusters,

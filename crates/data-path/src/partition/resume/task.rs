@@ -230,11 +230,13 @@ async fn resume_and_connect(
         catalog.submit_with_retry(action).await.map_err(|e| e.to_string())
     };
     if let Some(staging_topic) = &context.staging_topic {
-        if held::needs_source(catalog, mirror, context) {
-            Box::pin(check::find_resume_point(clusters, locks, context, findings, record)).await?;
-        }
         let resume_point =
             Box::pin(held::find_resume_point(clusters, catalog, mirror, context, findings)).await?;
+        // The staged records cannot clear a log that was too long. They may begin after the displaced offsets, and the
+        // outcomes of transactions are forgotten once the mirror's end has passed them.
+        if context.displaced_at.is_some() {
+            Box::pin(check::find_resume_point(clusters, locks, context, findings, record)).await?;
+        }
         let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
         return Ok(Resumed {
             resume_point,
