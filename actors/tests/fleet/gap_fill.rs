@@ -1,4 +1,7 @@
-//! Tests the topic configs of a mirror that holds fillers, and the estimate of a new mirror's gaps.
+//! Tests the topic configs of a mirror that holds fillers, the estimate of a new mirror's gaps, and what a gap costs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actors::lifecycle::preflight::{self, MirrorRequest, after_delete};
 use broker::{Caller, Fault};
@@ -8,11 +11,12 @@ use data_path::status::problem::Subject;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    IncrementalAlterConfigsResponse, ListOffsetsRequest, ProduceRequest, WriteTxnMarkersRequest,
 };
+use kafka_protocol::protocol::Request;
 
 use crate::SECOND;
-use crate::clusters::{TOPIC, mirror};
+use crate::clusters::{Clusters, TOPIC, mirror};
 use crate::world::{TestFleet, node};
 
 const WEEK_MS: &str = "604800000";
@@ -206,4 +210,36 @@ async fn a_dry_run_estimates_transaction_gaps_from_a_sample() {
         .await;
     let estimate = plan.expect("a plan").gaps.expect("an estimate");
     assert!((11_500..12_500).contains(&estimate.gaps), "{estimate:?}");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_gap_in_a_backlog_costs_two_requests_and_a_longer_one_three() {
+    const GAPS: usize = 300;
+    for (markers, requests_for_each_gap) in [(1, 2), (3, 3)] {
+        let world = TestFleet::without_engines(1, Clusters::new(1, SECOND / 1_000));
+        for _ in 0..GAPS {
+            world.write_once();
+            (0..markers).for_each(|_| world.write_marker(0));
+        }
+        let requests = Arc::new(AtomicUsize::new(0));
+        count::<ProduceRequest>(&world, &requests);
+        count::<WriteTxnMarkersRequest>(&world, &requests);
+        count::<ListOffsetsRequest>(&world, &requests);
+        world.run_node(1, world.dial()).await;
+        world.until("the copy", 120 * SECOND, || world.is_caught_up()).await;
+        let requests = requests.load(Ordering::Relaxed);
+        assert_eq!(
+            requests / GAPS,
+            requests_for_each_gap,
+            "{requests} requests for gaps of {markers} offsets"
+        );
+    }
+}
+
+fn count<R: Request + 'static>(world: &TestFleet, requests: &Arc<AtomicUsize>) {
+    let requests = requests.clone();
+    world.west.interceptors().add(move |_: &Caller, _: &R| {
+        requests.fetch_add(1, Ordering::Relaxed);
+        Fault::Pass
+    });
 }

@@ -4,6 +4,7 @@
 mod access;
 mod features;
 mod fixture;
+mod transactions;
 mod writes;
 
 use anyhow::{Context, Result};
@@ -34,10 +35,24 @@ const STEPS: [(&str, Step); 15] = [
 
 #[test]
 fn a_link_works_through_a_relay_and_a_proxy() {
-    Scenario::share("relayed-link", |scenario| {
+    run("relayed-link", &STEPS);
+}
+
+#[test]
+fn transactions_arrive_whole_through_a_relay() {
+    let steps: [(&str, Step); 3] = [
+        ("the source is reachable only through the relay", access::register_source),
+        ("the link is created", features::create_link),
+        ("a failover without the relay lands on a cut", transactions::fail_over_to_a_cut),
+    ];
+    run("relayed-transactions", &steps);
+}
+
+fn run(name: &str, steps: &[(&str, Step)]) {
+    Scenario::share(name, |scenario| {
         let mut fixture = Fixture::start(scenario.directory())?;
         scenario.note("the clusters and the node run");
-        for (property, step) in STEPS {
+        for (property, step) in steps {
             step(&mut fixture)
                 .and_then(|()| fixture.node.check_running())
                 .with_context(|| format!("while checking that {property}"))?;
