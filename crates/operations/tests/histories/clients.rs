@@ -372,7 +372,15 @@ impl World {
             return Ok(());
         }
         self.run_acl_syncs()?;
-        let admitted = Vec::from_iter(abroad.iter().filter(|(_, home)| self.admits(home, &pattern)).cloned());
+        // A topic that was born abroad and that every link excludes is one of its host's own, so the revocation reaches it.
+        let is_hosts = |(stream, home): &(Stream, Place)| {
+            let mut others = self.sites.iter().filter(|site| **site != home.0);
+            self.excludes_new
+                && stream.1 == Topic::New
+                && others.all(|site| self[*site].topics.values().all(|log| log.stream != *stream))
+        };
+        let admitted =
+            Vec::from_iter(abroad.iter().filter(|it| !is_hosts(it) && self.admits(&it.1, &pattern)).cloned());
         self.delete_acl(rule.owner(), &pattern);
         self.run_acl_syncs()?;
         self.judge_readers()?;

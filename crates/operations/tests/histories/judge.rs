@@ -443,8 +443,11 @@ impl World {
             self.judge.rules.iter().filter(|(rule, _)| rule.is_meant_for(stream))
         {
             let distrusts = |site: &Site| {
-                self.judge.rules.contains_key(&Rule::Distrust(*site, stream))
-                    && self[*site].topics.values().any(|log| log.stream == stream)
+                self.judge.rules.get(&Rule::Distrust(*site, stream)).is_some_and(|deny| {
+                    // The copy of a lost cluster's DENY stays until an operator deletes it.
+                    let has_outlasted_site = deny.is_disowned && self[home.0].acls.contains(&deny.acl);
+                    has_outlasted_site || self[*site].topics.values().any(|log| log.stream == stream)
+                })
             };
             let is_kept = match rule {
                 Rule::Join(_) => self[home.0].acls.contains(acl),

@@ -488,3 +488,29 @@ fn a_part_of_a_write_grant_whose_request_had_no_response_is_revoked_with_it() {
         ],
     );
 }
+
+const CHAIN: &[Edge] = &[Edge(East, West, Plain), Edge(West, South, Plain)];
+
+#[test]
+fn a_revoked_pattern_leaves_a_topic_that_no_link_has_selected() {
+    assert_no_fault(
+        CHAIN,
+        &[Create(ORDERS), Grant(ReadFamily(East))],
+        &[
+            ToggleNew,
+            Switch(OUT, Unasked),
+            Create(Stream(East, New)),
+            Switch(Via(West, South, 0), Unasked),
+            Revoke(ReadFamily(East)),
+        ],
+    );
+}
+
+#[test]
+fn the_copy_of_a_deny_outlasts_its_lost_cluster() {
+    assert_no_fault(
+        CHAIN,
+        &[Create(ORDERS), Grant(Read(ORDERS)), Grant(Distrust(West, ORDERS))],
+        &[Migrate(OUT, Unasked), Dismantle(OUT), Failover(Via(West, South, 0)), Rebuild, Weeks],
+    );
+}
