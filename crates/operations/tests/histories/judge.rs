@@ -444,7 +444,7 @@ impl World {
         {
             let distrusts = |site: &Site| {
                 self.judge.rules.get(&Rule::Distrust(*site, stream)).is_some_and(|deny| {
-                    // The copy of a lost cluster's DENY stays until an operator deletes it.
+                    // After a rebuild or a link's deletion, the copy of a DENY stays until an operator deletes it.
                     let has_outlasted_site = deny.is_disowned && self[home.0].acls.contains(&deny.acl);
                     has_outlasted_site || self[*site].topics.values().any(|log| log.stream == stream)
                 })

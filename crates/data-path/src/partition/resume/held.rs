@@ -1,6 +1,6 @@
 //! The resume check of a held mirror (ADR 26). It asks only the destination, because a failover must resume the partition
-//! without the source. The task that stages the records checks the source's log, and a log that was found too long is also
-//! compared with the source.
+//! without the source. The task that stages the records checks the source's log. If an append has found the mirror's log
+//! longer than expected, the caller also compares that log with the source.
 
 use catalog::{MirrorError, MirrorKey};
 use kafka::record::filler_timestamp::NO_TIMESTAMP;

@@ -232,8 +232,8 @@ async fn resume_and_connect(
     if let Some(staging_topic) = &context.staging_topic {
         let resume_point =
             Box::pin(held::find_resume_point(clusters, catalog, mirror, context, findings)).await?;
-        // The staged records cannot clear a log that was too long. They may begin after the displaced offsets, and the
-        // outcomes of transactions are forgotten once the mirror's end has passed them.
+        // Only the source can show that surplus markers have displaced no record. The staged records may begin after those
+        // offsets, and the outcomes of transactions are forgotten once the mirror's end has passed them.
         if context.displaced_at.is_some() {
             Box::pin(check::find_resume_point(clusters, locks, context, findings, record)).await?;
         }
