@@ -371,7 +371,7 @@ impl ReaderPlan {
     pub fn note(&self) -> Option<String> {
         let users = BTreeSet::from_iter(self.denied.iter().map(|denied| &denied.principal));
         Some(format!(
-            "Lockstep denies {} the mirrors that the source refuses them, such as '{}'. A stop ends that, unless the grant is the source's; to share these, list the readers in \
+            "Lockstep denies {} the mirrors that the source refuses them, such as '{}'. That ends when the clients move, unless the grant is the source's; to share these, list the readers in \
              {ACL_ACCEPTED_READERS}",
             text::named("principal", users.iter(), EXAMPLES_MAX),
             self.denied.first()?.topic

@@ -11,7 +11,6 @@ use catalog::share_groups::ConfigHistory;
 use catalog::{Catalog, Link, MirrorTopic};
 use kafka::api::group_configs::GroupConfigs;
 
-use crate::settings::is_drilled;
 use crate::share::{config_changes, has_dead_letter_topic, is_copied};
 
 /// The new value of each key. `None` deletes the key.
@@ -62,7 +61,7 @@ impl Standing {
 /// Returns false if a source's group has only mirrors among its `topics`, so that another link may have created it.
 pub fn has_started(catalog: &Catalog, link: &Link, topics: &BTreeSet<Arc<str>>) -> bool {
     // A drill brings no group, so its stopped mirrors count like running ones.
-    let is_in_use = |mirror: &MirrorTopic| mirror.is_fenced() && !is_drilled(mirror);
+    let is_in_use = |mirror: &MirrorTopic| mirror.is_fenced() && !mirror.is_drilled();
     topics.iter().any(|topic| {
         catalog.routes().mirrors_at(&link.source_cluster_id, topic).all(|hop| is_in_use(hop.mirror))
     })

@@ -14,14 +14,9 @@ use crate::plan::{OffsetSyncPolicy, Positions};
 /// The policy that leaves the destination's own commits alone.
 pub const KEEP_DESTINATION: &str = "keep-destination";
 
-/// Returns true if a failover has stopped the mirror, and its clients have stayed at the source.
-pub(crate) fn is_drilled(mirror: &MirrorTopic) -> bool {
-    mirror.may_have_taken_clients() && !mirror.has_taken_clients() && !mirror.is_promoted()
-}
-
 /// A drill is no wave, so the topic's groups go on working at the source.
 fn awaits_move(mirror: &Arc<MirrorTopic>) -> bool {
-    !mirror.is_fenced() || is_drilled(mirror)
+    !mirror.is_fenced() || mirror.is_drilled()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

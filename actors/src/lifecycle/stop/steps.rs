@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use access_rules::grants::Topics;
 use catalog::Action;
 use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -51,7 +52,7 @@ pub(super) async fn attempt(
             Box::pin(group_offsets::stops::write(&set, &ends)).await
         }
         Step::Configs => Box::pin(configs::write(&set)).await,
-        Step::Acls => Box::pin(acls::at_stop::write(&set)).await,
+        Step::Acls => Box::pin(acls::at_stop::write(&set, &drills(context, &topics))).await,
         Step::Record => Box::pin(record::stops(context, reports, &mut topics)).await,
     };
     let mut waits = results.iter().filter_map(|(topic, result)| Some((topic, result.as_ref().err()?)));
@@ -67,6 +68,15 @@ pub(super) async fn attempt(
         topic.conclude(result.unwrap_or(Err(Wait::Step(step.phrase()))), now);
     }
     topics
+}
+
+fn drills(context: &LinkContext, topics: &[Stopping]) -> Topics {
+    let catalog = &context.catalog.applied().catalog;
+    let is_drill = |topic: &&Stopping| {
+        let link = catalog.links.get(&context.link);
+        link.is_some_and(|link| catalog.stops_as_drill(link, &topic.mirror, &topic.fenced.ends))
+    };
+    topics.iter().filter(is_drill).map(|topic| topic.mirror.name.clone()).collect()
 }
 
 /// The step ends only when the applied catalog shows the decision ([`catalog::writers`]).

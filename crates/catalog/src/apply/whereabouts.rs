@@ -29,10 +29,9 @@ impl Catalog {
     /// Marks a mirror that has just stopped at the end of a chain, if the owners had reported the origin's outage.
     pub(super) fn note_silent_origin(&mut self, key: &MirrorKey) {
         let Some((link, mirror)) = self.followed(key) else { return };
-        let first = self.routes().to_origin(link, &mirror.source_topic).pop();
-        let is_silent =
-            first.is_some_and(|hop| hop.mirror.partitions.iter().all(|found| found.last_seen.is_some()));
-        if is_silent && let Ok(mirror) = self.mirror_mut(key) {
+        if self.has_silent_origin(link, mirror)
+            && let Ok(mirror) = self.mirror_mut(key)
+        {
             mirror.whereabouts.had_silent_origin = true;
         }
     }

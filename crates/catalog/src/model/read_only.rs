@@ -159,9 +159,10 @@ impl Link {
             Denial::Everything => {
                 self.mirrors.get(&denied.topic).is_some_and(|mirror| mirror.is_to_be_hidden())
             }
-            // The deletion of its source gives nobody the right to read a copy.
+            // Neither a drill nor the deletion of its source gives anybody the right to read a copy.
             Denial::Reads | Denial::Describes => {
                 self.has_unstopped_mirror(&denied.topic)
+                    || self.mirrors.get(&denied.topic).is_some_and(|mirror| mirror.is_drilled())
                     || self.kept_copies.get(&denied.topic).is_some_and(|copy| copy.stop.is_none())
             }
             Denial::RevokedReads => true,

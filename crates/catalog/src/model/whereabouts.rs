@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{MirrorStatus, MirrorTopic, ProducerIdentity};
-use crate::stop::StopKind;
+use crate::model::{Catalog, Link, MirrorStatus, MirrorTopic, ProducerIdentity};
+use crate::stop::{StopKind, StoppedPartition};
 
 /// The maximum number of sightings in one command.
 pub const SIGHTINGS_MAX: usize = 1_000;
@@ -62,5 +62,26 @@ impl MirrorTopic {
                 .whereabouts
                 .seen_at
                 .map_or_else(|| self.was_stopped_to_move(), |side| side == Side::Destination)
+    }
+
+    /// Returns true if a failover has stopped the mirror, and its clients have stayed at the source.
+    pub fn is_drilled(&self) -> bool {
+        self.may_have_taken_clients() && !self.has_taken_clients() && !self.is_promoted()
+    }
+}
+
+impl Catalog {
+    /// Returns true if the mirror's source is itself a mirror, and the owners have reported the origin's outage.
+    pub(crate) fn has_silent_origin(&self, link: &Link, mirror: &MirrorTopic) -> bool {
+        let first = self.routes().to_origin(link, &mirror.source_topic).pop();
+        first.is_some_and(|hop| hop.mirror.partitions.iter().all(|found| found.last_seen.is_some()))
+    }
+
+    /// Returns true if the stopping mirror [is drilled](MirrorTopic::is_drilled) once it has stopped at these ends.
+    pub fn stops_as_drill(&self, link: &Link, mirror: &MirrorTopic, ends: &[StoppedPartition]) -> bool {
+        let mut stopped = MirrorTopic { status: MirrorStatus::Stopped, ..mirror.clone() };
+        stopped.whereabouts.had_silent_origin = self.has_silent_origin(link, mirror);
+        stopped.stop.iter_mut().for_each(|stop| stop.ends = ends.to_vec());
+        stopped.is_drilled()
     }
 }

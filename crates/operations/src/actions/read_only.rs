@@ -40,18 +40,20 @@ pub(super) async fn reader_warnings(
 
 /// Waits for the removal of the ACLs that only this link knows of, and names those that stay.
 pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<String> {
-    let left = |catalog: &Catalog| placed(catalog, link, |topic| !link.keeps_closed(topic));
+    let is_drilled = |topic: &str| link.mirrors.get(topic).is_some_and(|mirror| mirror.is_drilled());
+    let left =
+        |catalog: &Catalog| placed(catalog, link, |topic| !link.keeps_closed(topic) && !is_drilled(topic));
     let mut watch = api.consensus.watch();
     // The warning reports a timeout.
     let _ =
         tokio::time::timeout(REMOVAL_TIMEOUT, watch.wait_for(|applied| left(&applied.catalog).is_empty()))
             .await;
     let catalog = &api.catalog().catalog;
-    let of_copies = placed(catalog, link, |topic| link.guards_copy(topic));
+    let of_copies = placed(catalog, link, |topic| link.guards_copy(topic) || is_drilled(topic));
     let topics: Topics = left(catalog).into_iter().chain(of_copies).map(|writer| writer.topic).collect();
     (!topics.is_empty()).then(|| {
         format!(
-            "the DENY WRITE ACLs of read-only mirrors stay on {}; remove them with kafka-acls",
+            "the DENY ACLs of former mirrors stay on {}; remove them with kafka-acls",
             text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)
         )
     })

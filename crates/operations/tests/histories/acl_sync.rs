@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::Arc;
 
 use access_rules::link::{AclLists, plan_link, suspension};
 use access_rules::meaning::AccessFacts;
@@ -45,6 +46,7 @@ impl World {
         self.auto_create(&self.link(id))?;
         self.take_inventory(&self.link(id), true)?;
         let link = self.link(id);
+        self.lift_unneeded(&link)?;
         self.withdraw_patterns(&link, &Topics::new())?;
         self.create_patterns(&link)?;
         self.sync_acls(&link, requests)?;
@@ -157,7 +159,6 @@ impl World {
 
     /// Opens a fenced mirror to its clients. It gets copies of the write patterns, which may arrive afterwards.
     pub fn write_acls_at_stop(&mut self, link: &Link, mirror: &MirrorTopic, reads_source: bool) -> Played {
-        self.open_mirror(link, &mirror.name)?;
         let Some(settings) = AclSettings::of(&link.configs) else { return Ok(()) };
         let catalog = &self.fleet.catalog;
         let at_source = reads_source.then(|| {
@@ -202,8 +203,17 @@ impl World {
         self.apply(Action::record_denies(link.id.clone(), writers, Some(DenyState::Placed)))
     }
 
-    fn open_mirror(&mut self, link: &Link, name: &str) -> Played {
-        self.lift_denies(link, &read_only::placed(&self.fleet.catalog, link, |topic| topic == name))
+    pub fn open_mirror(&mut self, link: &Link, name: &Arc<str>, is_drill: bool) -> Played {
+        let topics = Topics::from([name.clone()]);
+        let drills = if is_drill { topics.clone() } else { Topics::new() };
+        self.lift_denies(link, &read_only::AtStop::of(&self.fleet.catalog, link, &topics, &drills).ending)
+    }
+
+    /// Deletes the DENY ACLs that no mirror needs any more.
+    fn lift_unneeded(&mut self, link: &Link) -> Played {
+        let mut unneeded = read_only::placed(&self.fleet.catalog, link, |_| true);
+        unneeded.retain(|denied| !link.needs_deny(denied));
+        self.lift_denies(link, &unneeded)
     }
 
     fn lift_denies(&mut self, link: &Link, writers: &[DeniedWriter]) -> Played {

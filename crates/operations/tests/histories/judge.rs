@@ -288,6 +288,22 @@ impl World {
         Ok(())
     }
 
+    /// A drill's stop opens no topic to a reader whom both the mirror and its source have refused.
+    pub fn judge_drill(&self, before: &Self, link: &Link) -> Played {
+        for mirror in running(link) {
+            let place = Place(destination(link), mirror.name.clone());
+            let origin = Place(source(link), mirror.source_topic.clone());
+            let mut grants = before.on_topic(&place).filter(|acl| acl.operation == Operation::Read);
+            let is_leak = |acl: &&Acl| {
+                self.admits(&place, acl) && !before.admits(&place, acl) && !self.admits(&origin, acl)
+            };
+            if let Some(grant) = grants.find(is_leak) {
+                return Err(Fault::Leak(grant.principal.to_string(), place.clone()));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true if the topic allows the ACL's user its operation.
     pub fn admits(&self, place: &Place, access: &Acl) -> bool {
         let has =

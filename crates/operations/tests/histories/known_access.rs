@@ -514,3 +514,9 @@ fn the_copy_of_a_deny_outlasts_its_lost_cluster() {
         &[Migrate(OUT, Unasked), Dismantle(OUT), Failover(Via(West, South, 0)), Rebuild, Weeks],
     );
 }
+
+#[test]
+fn the_standbys_auditor_reads_nothing_in_a_drill() {
+    let events = [Drill(OUT, Group(East, Reader::Job)), Settle, Resume, Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadAll(West))], &events);
+}

@@ -40,7 +40,9 @@ impl World {
             }
         }
         self.judge.on_uncarried(uncarried);
+        let before = self.clone();
         self.run(id, OperationRequest::FailOver)?;
+        self.judge_drill(&before, &link)?;
         self.phase = Phase::Drill(id.clone());
         let site = destination(&link);
         // A link that was promoted for good goes on syncing ACLs.

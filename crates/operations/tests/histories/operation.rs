@@ -104,7 +104,6 @@ impl World {
     fn stop(&mut self, link: &Link, mirror: &MirrorTopic, is_promotion: bool) -> Played {
         let stream = self[destination(link)].topics[&mirror.name].stream;
         self.judge.has_lived_at.insert((stream, destination(link)));
-        self.write_acls_at_stop(link, mirror, is_promotion)?;
         let ends = self[destination(link)].topics[&mirror.name].ends();
         let original =
             self[source(link)].topics.get(&mirror.source_topic).filter(|_| self.is_up(source(link)));
@@ -114,11 +113,15 @@ impl World {
             log_end: ends[index],
             source_end: source_ends.as_ref().map(|ends| ends[index]),
         };
+        let ends: Vec<_> = PARTITIONS.map(ended).into();
+        let is_drill = self.fleet.catalog.stops_as_drill(link, mirror, &ends);
+        self.open_mirror(link, &mirror.name, is_drill)?;
+        self.write_acls_at_stop(link, mirror, is_promotion)?;
         self.apply(Action::MirrorStopped {
             mirror: link.key(&mirror.name),
             producer: mirror.producer.expect("set up"),
             assignment_epoch: mirror.manager_assignment().expect("assigned").epoch,
-            ends: PARTITIONS.map(ended).into(),
+            ends,
             remarks: Vec::new(),
         })
     }

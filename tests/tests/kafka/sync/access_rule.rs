@@ -64,7 +64,16 @@ fn nobody_gains_access_and_every_revocation_arrives() {
 
         fixture.cli(&["link", "promote", FORWARD.name, "--topics", "wave.first", "--yes"])?;
         acls::delete(east, &[ON_WAVES])?;
-        check_after_two_rounds(fixture, &MIRRORS[..4])
+        check_after_two_rounds(fixture, &MIRRORS[..4])?;
+
+        fixture.cli(&["mirror", "failover", SECRET, "--link", FORWARD.name, "--yes"])?;
+        let mirror = fixture.json(&["mirror", "describe", SECRET, "--link", FORWARD.name])?.to_string();
+        ensure!(mirror.contains("keeps denying principal 'User:alice'"), "{mirror}");
+        check_after_two_rounds(fixture, &MIRRORS[..4])?;
+        scenario.note("a drill has not opened its topic");
+
+        fixture.cli(&["mirror", "delete", SECRET, "--link", FORWARD.name, "--yes"])?;
+        wait_until("the topic is west's own", LIMIT, || check_readable(&fixture.west, &[SECRET], &[SECRET]))
     });
 }
 

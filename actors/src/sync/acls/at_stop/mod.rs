@@ -14,6 +14,7 @@ use std::sync::Arc;
 use access_rules::denied_writes::{has_risk, is_blanket_deny};
 use access_rules::grants::{Topics, applying_to, grants_change, narrowed};
 use access_rules::patterns::risk;
+use access_rules::read_only::AtStop;
 use access_rules::settings::AclSettings;
 use access_rules::stop::topic::{
     SetInput, TopicAcls, TopicOutcome, listed, remark, stays_open, withheld_grants,
@@ -53,14 +54,16 @@ fn link_and_settings(context: &LinkContext) -> Option<(Arc<Link>, AclSettings)> 
 }
 
 /// Makes one attempt to write the withheld ACLs of fenced mirrors. The call is idempotent. The mirrors must be ready for
-/// producers, because a pattern that another set writes may open them from now on.
-pub async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
+/// producers, because a pattern that another set writes may open them from now on. `drills` has the topics whose clients are
+/// still at the source.
+pub async fn write(set: &StopSet<'_>, drills: &Topics) -> ByTopic<StepOutcome> {
     let topics: Topics = set.mirrors.iter().map(|mirror| mirror.name.clone()).collect();
-    let still_closed = match Box::pin(open_at_stop(attempt_of(set), &topics)).await {
+    let still_closed = match Box::pin(open_at_stop(attempt_of(set), &topics, drills)).await {
         Ok(still_closed) => still_closed,
         Err(failure) => return set.all(&Err(failure.into_wait(Side::Destination))),
     };
     let mut results = write_withheld(set).await;
+    name_denied_readers(set, drills, &mut results);
     // The grants are sent first, so that one lagging broker does not keep them from the others.
     let mut written = topics;
     written.retain(|topic| results.get(topic).is_some_and(Result::is_ok));
@@ -74,6 +77,16 @@ pub async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
         }
     }
     results
+}
+
+fn name_denied_readers(set: &StopSet<'_>, drills: &Topics, results: &mut ByTopic<StepOutcome>) {
+    let Some(link) = set.context.applied_link() else { return };
+    let denies = AtStop::of(&set.context.catalog.applied().catalog, &link, drills, drills);
+    for mirror in set.mirrors {
+        if let Some(Ok(outcome)) = results.get_mut(&mirror.name) {
+            outcome.problems.extend(denies.remark(&mirror.name).map(|text| remark(mirror, text)));
+        }
+    }
 }
 
 async fn write_withheld(set: &StopSet<'_>) -> ByTopic<StepOutcome> {

@@ -65,7 +65,10 @@ async fn open(set: &FinishSet<'_>) -> Result<BTreeMap<Arc<str>, String>, Failure
         }
     }
     let attempt = attempt_of(set, set.gate);
-    let still_closed = read_only::open_at_stop(attempt, &topics).await?;
+    let link = set.context.applied_link().ok_or(Failure::NotSent)?;
+    let mut drills = topics.clone();
+    drills.retain(|topic| link.mirrors.get(topic).is_some_and(|mirror| mirror.is_drilled()));
+    let still_closed = read_only::open_at_stop(attempt, &topics, &drills).await?;
     let mut closed = read_only::confirm_open(set.context, attempt, &topics, &Topics::new()).await?;
     closed.extend(still_closed);
     Ok(closed)

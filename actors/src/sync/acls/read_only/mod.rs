@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use access_rules::grants::Topics;
 use access_rules::other_links::own_denies;
-use access_rules::read_only::{DenyPlan, Facts, declared_principals, deny, is_placed, needs, placed};
+use access_rules::read_only::{AtStop, DenyPlan, Facts, declared_principals, deny, is_placed, needs, placed};
 use access_rules::record::written;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{Denial, DeniedWriter, DenyState};
@@ -175,15 +175,16 @@ pub(crate) async fn close_before_mirroring(context: &LinkContext, topics: Topics
     context.locks.has_open_mirror.store(true, Ordering::Relaxed);
 }
 
-/// Opens fenced mirrors. Returns the refusal for each topic that stays closed.
+/// Opens fenced mirrors, except to the readers whom `drills` deny. Returns the refusal for each topic that stays closed.
 pub(super) async fn open_at_stop(
     attempt: Attempt<'_>,
     topics: &Topics,
+    drills: &Topics,
 ) -> Result<BTreeMap<Arc<str>, String>, Failure> {
     let remaining = || {
         let applied = attempt.catalog.applied();
         let link = applied.catalog.links.get(attempt.link);
-        link.map(|link| placed(&applied.catalog, link, |topic| topics.contains(topic))).unwrap_or_default()
+        link.map(|link| AtStop::of(&applied.catalog, link, topics, drills).ending).unwrap_or_default()
     };
     let why = match lift(attempt, &remaining()).await {
         Err(Failure::Refused(why)) => why,

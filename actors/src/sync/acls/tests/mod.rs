@@ -234,7 +234,8 @@ impl World {
 
     async fn write(&self, topics: &[&str], gate: &Gate, attempt: usize) -> ByTopic<StepOutcome> {
         let mirrors = &self.mirrors(topics);
-        at_stop::write(&StopSet { context: &self.sync.context, mirrors, gate, limit: LIMIT, attempt }).await
+        let set = StopSet { context: &self.sync.context, mirrors, gate, limit: LIMIT, attempt };
+        at_stop::write(&set, &Default::default()).await
     }
 
     /// Repeats the step for 'orders' while the gate is open, and returns its refusal and its remarks.
