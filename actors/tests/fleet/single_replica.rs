@@ -1,11 +1,16 @@
 //! Tests first copies that run with one replica.
 
+use std::collections::BTreeMap;
+
+use actors::lifecycle::single_replica::THROTTLED_REPLICAS;
 use broker::{Caller, Fault};
 use catalog::single_replica::ReplicaPhase;
 use catalog::{Action, Link, MirrorStatus};
 use kafka::ErrorCode;
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, WriteTxnMarkersRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, WriteTxnMarkersRequest,
 };
 use tokio::time::sleep;
 
@@ -54,6 +59,14 @@ fn layout(world: &TestFleet) -> (Vec<[usize; 2]>, String) {
     })
 }
 
+/// Returns the topic's throttled replicas, and the brokers' rates.
+fn throttle(world: &TestFleet) -> (String, BTreeMap<i32, String>) {
+    world.west.with(|state| {
+        let replicas = state.topic(TOPIC).expect("a topic").configs.get(THROTTLED_REPLICAS);
+        (replicas.to_owned(), state.replication_rates.clone())
+    })
+}
+
 async fn narrowed() -> TestFleet {
     let world = start("1000", |_| {}).await;
     world.until("the single replica", 20 * SECOND, || phase(&world) == Some(ReplicaPhase::Copying)).await;
@@ -70,12 +83,14 @@ async fn until_whole(world: &TestFleet, seconds: u32) {
         });
         senders.sort();
         assert!(senders.windows(2).all(|pair| pair[0] != pair[1]), "{senders:?}");
+        assert!(senders.is_empty() || throttle(world).0 == "*", "the topic is not throttled");
         assert!(senders.is_empty() || layout(world).1 == "1", "writes are refused");
         phase(world).is_none()
     };
     world.until("all replicas", seconds * SECOND, has_ended).await;
     let (partitions, minimum) = layout(world);
     assert!(partitions.iter().all(|counts| *counts == [2, 2]) && minimum == "2", "{partitions:?}, {minimum}");
+    assert_eq!(throttle(world), (String::new(), BTreeMap::new()));
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
@@ -120,9 +135,46 @@ async fn a_short_backlog_and_a_refusal_leave_the_replicas_as_they_are() {
             Fault::Answer(AlterPartitionReassignmentsResponse::default().with_error_code(code))
         });
     };
-    for world in [start("1000", refuse).await, start("10000", |_| {}).await] {
+    let refuse_rates = |world: &TestFleet| {
+        const BROKER: i8 = 4;
+        world.west.interceptors().add(|_: &Caller, request: &IncrementalAlterConfigsRequest| {
+            let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+            let refusal = AlterConfigsResourceResponse::default().with_error_code(code);
+            match request.resources[0].resource_type {
+                BROKER => {
+                    Fault::Answer(IncrementalAlterConfigsResponse::default().with_responses(vec![refusal]))
+                }
+                _ => Fault::Pass,
+            }
+        });
+    };
+    for world in
+        [start("1000", refuse).await, start("1000", refuse_rates).await, start("10000", |_| {}).await]
+    {
         sleep(10 * SECOND).await;
         assert!(world.mirror_end(0) > 0);
         until_whole(&world, 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn replicas_are_throttled_after_a_failover_and_not_at_an_idle_destination() {
+    for fails_over in [true, false] {
+        let world = narrowed().await;
+        if fails_over {
+            world.consensus.apply(Action::FailOverMirror { mirror: mirror() }).expect("accepted");
+        }
+        let senders = || {
+            world.west.with(|state| {
+                let partitions = state.topic(TOPIC).expect("a topic").partitions.iter();
+                Vec::from_iter(partitions.filter(|it| it.replicas.len() > 1).filter_map(|it| it.leader))
+            })
+        };
+        world.until("the first new replica", 600 * SECOND, || !senders().is_empty()).await;
+        let rates = throttle(&world).1;
+        for sender in senders() {
+            assert_eq!(rates.get(&sender).map(String::as_str), fails_over.then_some("10007531"), "{rates:?}");
+        }
+        until_whole(&world, 20).await;
     }
 }

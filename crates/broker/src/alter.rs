@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError as Code;
 use crate::api::ApiError;
 use crate::api::describe_configs::{BROKER, TOPIC};
 use crate::api::metadata::check_legal;
-use crate::configs::{Kind, TopicConfigs, topic_config};
+use crate::configs::{Kind, REPLICATION_RATE, TopicConfigs, topic_config};
 use crate::state::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +88,14 @@ impl State {
         }
         match alteration.kind {
             TOPIC => self.alter_topic(alteration, only),
+            BROKER if alteration.name.parse() == Ok(broker) && names == [REPLICATION_RATE.name] => {
+                match changes[0].value.clone().filter(|_| changes[0].operation == Some(Operation::Set)) {
+                    _ if only => {}
+                    Some(rate) => _ = self.replication_rates.insert(broker, rate),
+                    None => _ = self.replication_rates.remove(&broker),
+                }
+                Ok(())
+            }
             BROKER => reject_broker_config_change(broker, alteration),
             other => refused(format!("Unknown resource type {other}")),
         }
@@ -159,7 +167,7 @@ fn resulting_value(
     Ok(Some(parts.join(",")))
 }
 
-/// Rejects every change to a broker config as one that cannot be made dynamically.
+/// Rejects a change to a broker config as one that cannot be made dynamically.
 fn reject_broker_config_change(broker: i32, alteration: &Alteration) -> Result<(), ApiError> {
     let name = alteration.name.as_str();
     if !name.is_empty() && name.parse() != Ok(broker) {

@@ -40,11 +40,15 @@ pub const fn config_def(name: &'static str, default: &'static str, kind: Kind) -
 
 /// The codes of config sources (`DescribeConfigsResponse.ConfigSource`).
 pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+pub const DYNAMIC_BROKER_CONFIG: i8 = 2;
 pub const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 pub const STATIC_BROKER_CONFIG: i8 = 4;
 pub const DEFAULT_CONFIG: i8 = 5;
 
 const FOREVER: &str = "9223372036854775807";
+
+/// The only broker config that can be changed.
+pub const REPLICATION_RATE: ConfigDef = config_def("leader.replication.throttled.rate", FOREVER, Kind::Long);
 
 /// The topic configs, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[

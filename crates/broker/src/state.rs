@@ -110,6 +110,8 @@ pub struct State {
     prepared: BTreeMap<(String, usize), i64>,
     /// The times at which the new replicas of reassigned partitions are in sync.
     pub(crate) catching_up: BTreeMap<(String, i32), i64>,
+    /// The `leader.replication.throttled.rate` of each broker that has one. It slows nothing down.
+    pub replication_rates: BTreeMap<i32, String>,
     pub(crate) sessions: BTreeMap<i32, Sessions>,
     pub transactions: Transactions,
     pub(crate) coordinator_timers: CoordinatorTimers,
@@ -155,6 +157,7 @@ impl State {
             topic_names: BTreeMap::new(),
             fetch_poll_pause_max_ms: 0,
             prepared: BTreeMap::new(),
+            replication_rates: BTreeMap::new(),
             catching_up: BTreeMap::new(),
             sessions: BTreeMap::new(),
             transactions: Transactions::default(),

@@ -61,7 +61,7 @@ impl MirrorPlan {
 pub fn announce(topics: &str) -> String {
     format!(
         "the first copy of {topics} will have only one replica, which fills the gaps several times as fast; the link is not \
-         PROTECTED until the other replicas have caught up, and a lost disk means a new copy; this needs ALTER on the \
-         destination cluster, and {GAP_FILL_SINGLE_REPLICA_MS}=-1 prevents it"
+         PROTECTED until the other replicas have caught up, and a lost disk means a new copy; this needs ALTER and \
+         ALTER_CONFIGS on the destination cluster, and {GAP_FILL_SINGLE_REPLICA_MS}=-1 prevents it"
     )
 }

@@ -2,12 +2,14 @@
 //!
 //! - `choice` decides whether that saves enough time.
 //! - `moves` chooses the partitions that get their replicas next.
+//! - `throttle` leaves the brokers to their clients meanwhile.
 //!
 //! The set-up names the topics that it has created, in this node's memory. A topic whose name is lost with the node keeps
 //! its replicas.
 
 mod choice;
 pub mod moves;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ use kafka::{Error, ErrorCode, TopicMetadata};
 
 pub use self::choice::announce;
 use self::moves::{Moves, Pace};
+pub use self::throttle::THROTTLED_REPLICAS;
+use self::throttle::Throttle;
 use super::preflight::MirrorPlan;
 use super::start_offset::read_source_logs;
 use crate::sync::context::LinkContext;
@@ -46,6 +50,7 @@ const SAMPLES_AT_ONCE: usize = 4;
 pub(crate) struct SingleReplicaTask {
     /// The last stable offsets of each topic's source in the previous round.
     goals: BTreeMap<Arc<str>, BTreeMap<u32, i64>>,
+    throttle: Throttle,
 }
 
 impl LinkTask for SingleReplicaTask {
@@ -136,6 +141,12 @@ async fn begin(
     {
         return None;
     }
+    if let Err(error) =
+        throttle::validate(destination, topic.partitions.values().find_map(|it| it.leader)?).await
+    {
+        tracing::warn!(topic = %mirror.name, %error, "the first copy keeps all replicas, because they cannot be throttled later");
+        return None;
+    }
     let minimum = topics::topic_configs(destination, &mirror.name).await.ok()?.remove(MIN_IN_SYNC)?;
     let single = SingleReplica {
         producer: mirror.producer?,
@@ -151,6 +162,17 @@ async fn begin(
 async fn submit(context: &LinkContext, topic: &Arc<str>, step: ReplicaStep) -> Result<(), String> {
     let action = Action::AdvanceSingleReplica { mirror: context.key(topic), step };
     context.catalog.submit(action).await.map(drop).map_err(|error| format!("the catalog: {error}"))
+}
+
+async fn end(
+    context: &LinkContext,
+    link: &Link,
+    topic: &Arc<str>,
+    single: &SingleReplica,
+) -> Result<(), String> {
+    let lifted = Box::pin(throttle::lift(context, link, topic)).await;
+    lifted.map_err(|error| format!("the replication throttle cannot be removed: {error}"))?;
+    submit(context, topic, ReplicaStep::End(single.producer)).await
 }
 
 /// One topic in one round.
@@ -169,6 +191,7 @@ impl SingleReplicaTask {
         if names.is_empty() {
             return Ok(Vec::new());
         }
+        self.throttle.watch_clients(context, link);
         let metadata = context.clusters.destination().metadata(Some(&names)).await?;
         let (mut pace, mut problems) = (Pace::of(&metadata), Vec::new());
         for (name, single) in &link.single_replicas {
@@ -182,7 +205,7 @@ impl SingleReplicaTask {
                 Some(Ok(_) | Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
                     if running(link, name, single).is_none() =>
                 {
-                    submit(context, name, ReplicaStep::End(single.producer)).await
+                    end(context, link, name, single).await
                 }
                 _ => Err("the destination does not describe the topic".into()),
             };
@@ -195,10 +218,9 @@ impl SingleReplicaTask {
         let Turn { context, name, single, topic, .. } = *turn;
         let mirror = running(link, name, single).filter(|_| choice::saving_min(link).is_some());
         let next = match (single.phase, mirror) {
-            (ReplicaPhase::Adding, _) if moves::is_complete(single, topic) => return turn.finish().await,
+            (ReplicaPhase::Adding, _) if moves::is_complete(single, topic) => return turn.finish(link).await,
             (ReplicaPhase::Adding, _) => {
-                let added = turn.reassign(&pace.next(single, topic)).await;
-                return added.map_err(|error| format!("its replicas cannot be added: {error}"));
+                return self.add_replicas(link, turn, pace).await;
             }
             (_, None) => ReplicaPhase::Adding,
             (ReplicaPhase::Removing, Some(_)) => match turn.remove_followers().await {
@@ -229,6 +251,19 @@ impl SingleReplicaTask {
         submit(context, name, ReplicaStep::Advance(single.producer, next)).await
     }
 
+    /// A leader that refuses the throttle sends its partitions all the same, because they need their replicas.
+    async fn add_replicas(&mut self, link: &Link, turn: &Turn<'_>, pace: &mut Pace) -> Result<(), String> {
+        let unthrottled = |error: &Error| format!("its new replicas cannot be throttled: {error}");
+        Box::pin(self.throttle.keep(turn.context, link)).await.map_err(|error| unthrottled(&error))?;
+        let failures = &self.throttle.failures;
+        pace.busy.extend(
+            failures.iter().filter(|(_, error)| !throttle::is_refusal(error)).map(|(broker, _)| broker),
+        );
+        let added = turn.reassign(&pace.next(turn.single, turn.topic)).await;
+        added.map_err(|error| format!("its replicas cannot be added: {error}"))?;
+        failures.values().next().map(unthrottled).map_or(Ok(()), Err)
+    }
+
     /// Returns true if the mirror has what its source had in the previous round. Its partitions report an outage.
     async fn has_caught_up(&mut self, context: &LinkContext, mirror: &MirrorTopic) -> bool {
         let source = [(mirror.source_topic.clone(), mirror.source_topic_id)].into();
@@ -257,12 +292,13 @@ fn running<'a>(link: &'a Link, topic: &str, single: &SingleReplica) -> Option<&'
 impl Turn<'_> {
     /// With a higher minimum, a partition would refuse writes while its second replica catches up.
     async fn remove_followers(&self) -> Result<(), TopicAdminError> {
-        self.set_minimum(Some("1".into())).await?;
+        self.set_config(MIN_IN_SYNC, Some("1".into()), "1").await?;
+        self.set_config(THROTTLED_REPLICAS, Some("*".into()), "*").await?;
         let leaders = self.topic.partitions.iter().filter_map(|(index, it)| Some((*index, vec![it.leader?])));
         self.reassign(&leaders.collect()).await
     }
 
-    async fn finish(&self) -> Result<(), String> {
+    async fn finish(&self, link: &Link) -> Result<(), String> {
         let Self { single, topic, .. } = *self;
         // A broker that lags may still show the replicas from before their removal. This request then adds them.
         let whole = topic.partitions.iter().filter(|(_, it)| it.replicas.len() == single.factor());
@@ -271,12 +307,15 @@ impl Turn<'_> {
             | Err(TopicAdminError::Refused { .. } | TopicAdminError::Failed(Error::Unsupported { .. })) => {}
             Err(error) => return Err(error.to_string()),
         }
+        let lifted = self.set_config(THROTTLED_REPLICAS, None, "").await;
+        lifted.map_err(|error| format!("{THROTTLED_REPLICAS} cannot be removed: {error}"))?;
+        let minimum = single.min_in_sync.to_string();
         let restored =
-            self.set_minimum(single.is_min_set_on_topic.then(|| single.min_in_sync.to_string())).await;
+            self.set_config(MIN_IN_SYNC, single.is_min_set_on_topic.then(|| minimum.clone()), &minimum).await;
         restored.map_err(|error| {
             format!("{MIN_IN_SYNC} cannot be set back to {}: {error}", single.min_in_sync)
         })?;
-        submit(self.context, self.name, ReplicaStep::End(single.producer)).await
+        end(self.context, link, self.name, single).await
     }
 
     async fn reassign(&self, moves: &Moves) -> Result<(), TopicAdminError> {
@@ -286,13 +325,17 @@ impl Turn<'_> {
         reassign(self.context.clusters.destination(), self.name, moves, Some(self.gate.clone())).await
     }
 
-    /// `None` resets the config. A refusal counts only if the topic has another value than the wanted one.
-    async fn set_minimum(&self, value: Option<String>) -> Result<(), TopicAdminError> {
+    /// `None` resets the config. A refusal counts only if the topic has another value than `wanted`.
+    async fn set_config(
+        &self,
+        key: &str,
+        value: Option<String>,
+        wanted: &str,
+    ) -> Result<(), TopicAdminError> {
         let destination = self.context.clusters.destination();
         let before = values(&topics::topic_configs(destination, self.name).await?);
-        let wanted = value.clone().unwrap_or_else(|| self.single.min_in_sync.to_string());
-        let is_met = before.get(MIN_IN_SYNC) == Some(&wanted);
-        let changes = [(MIN_IN_SYNC.to_owned(), value)].into();
+        let is_met = before.get(key).map_or("", String::as_str) == wanted;
+        let changes = [(key.to_owned(), value)].into();
         let altered = alter::apply(destination, self.name, before, changes, Some(&self.gate)).await?;
         match altered.reasons.into_values().next() {
             Some(Reason::Refused { code, message }) if !is_met => {

@@ -22,9 +22,9 @@ pub(super) fn is_complete(single: &SingleReplica, topic: &TopicMetadata) -> bool
     topic.partitions.values().all(|partition| partition.in_sync_replicas.len() >= single.factor())
 }
 
-/// Lets each broker send one partition at a time, because the governor does not pace replication.
+/// Lets each broker send one partition at a time, so that its partitions are in sync one after the other.
 pub(super) struct Pace {
-    busy: BTreeSet<i32>,
+    pub busy: BTreeSet<i32>,
 }
 
 impl Pace {

@@ -12,7 +12,8 @@ use super::metadata::check_legal;
 use super::{ApiError, Handler, Step, outcome};
 use crate::broker_configs::{BROKER_CONFIGS, SUPER_USERS, broker_synonym, value};
 use crate::configs::{
-    ConfigDef, DEFAULT_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
+    ConfigDef, DEFAULT_CONFIG, DYNAMIC_BROKER_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, REPLICATION_RATE,
+    STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
 };
 use crate::fault::Caller;
 use crate::profile::Quirk;
@@ -96,7 +97,13 @@ fn describe(
             )),
             Ok(_) => {
                 let configs = BROKER_CONFIGS.iter().chain(state.acls.is_some().then_some(&SUPER_USERS));
-                Ok(configs.map(|known| describe_broker_config(state, broker, known)).collect())
+                let rate = state.replication_rates.get(&broker).map(|rate| DescribedConfig {
+                    definition: &REPLICATION_RATE,
+                    value: Some(rate.clone()),
+                    synonyms: vec![(REPLICATION_RATE.name, Some(rate.clone()), DYNAMIC_BROKER_CONFIG)],
+                    read_only: false,
+                });
+                Ok(configs.map(|known| describe_broker_config(state, broker, known)).chain(rate).collect())
             }
         },
         other => refused(format!("Unsupported resource type: {other}")),

@@ -1,4 +1,4 @@
-//! Changes the configs of a topic, with IncrementalAlterConfigs (KIP-339) or else with AlterConfigs.
+//! Changes configs with IncrementalAlterConfigs (KIP-339), or else those of a topic with AlterConfigs.
 //!
 //! AlterConfigs replaces all overrides of a topic, so the current overrides are read and sent again. The read
 //! and the write are not atomic. A change that another client makes between them is lost.
@@ -16,7 +16,8 @@ use kafka_protocol::protocol::StrBytes;
 use runtime::batch::Batched;
 
 use super::topics::{
-    CONTROLLER_RECORDS_MAX, TOPIC_RESOURCE, TopicAdminError, check_admin_result, describe_resource,
+    BROKER_RESOURCE, CONTROLLER_RECORDS_MAX, TOPIC_RESOURCE, TopicAdminError, check_admin_result,
+    describe_resource,
 };
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
@@ -68,6 +69,56 @@ pub async fn validate_topic_configs(
     Alteration { topic, changes: configs, gate: None, validate_only: true }.send(client).await
 }
 
+/// Sets one dynamic config of a broker, or removes it. Without a gate, the broker only validates the change.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with `CLUSTER_AUTHORIZATION_FAILED` without ALTER_CONFIGS on the cluster.
+pub async fn alter_broker_config(
+    client: &Client,
+    broker: i32,
+    key: &str,
+    value: Option<String>,
+    gate: Option<Gate>,
+) -> Result<(), Error> {
+    let connection = client.control(broker).await?;
+    alter_resource(&connection, (BROKER_RESOURCE, &broker.to_string()), &[(key, value)].into(), gate).await
+}
+
+/// Changes the configs of the resource with this type and name. Without a gate, the broker only validates the changes.
+pub(super) async fn alter_resource(
+    connection: &Connection,
+    resource: (i8, &str),
+    changes: &BTreeMap<&str, Option<String>>,
+    gate: Option<Gate>,
+) -> Result<(), Error> {
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![incremental(resource, changes)])
+        .with_validate_only(gate.is_none());
+    let response = connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, gate).await?;
+    let result =
+        response.responses.first().ok_or_else(|| missing_resource(connection, &INCREMENTAL_ALTER_CONFIGS))?;
+    ErrorCode::check(result.error_code, INCREMENTAL_ALTER_CONFIGS.name)
+}
+
+fn incremental(
+    (kind, name): (i8, &str),
+    changes: &BTreeMap<impl AsRef<str>, Option<String>>,
+) -> incremental_alter_configs_request::AlterConfigsResource {
+    use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let configs = changes.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(text(key.as_ref()))
+            .with_config_operation(if value.is_some() { SET } else { DELETE })
+            .with_value(value.as_deref().map(text))
+    });
+    AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configs(configs.collect())
+}
+
 struct Alteration<'a> {
     topic: &'a str,
     changes: &'a Changes,
@@ -88,28 +139,14 @@ impl Alteration<'_> {
     }
 
     async fn send_incremental(self, connection: &Connection) -> Result<(), TopicAdminError> {
-        use kafka_protocol::messages::incremental_alter_configs_request::{
-            AlterConfigsResource, AlterableConfig,
-        };
-        const SET: i8 = 0;
-        const DELETE: i8 = 1;
-        let configs = self.changes.iter().map(|(name, value)| {
-            AlterableConfig::default()
-                .with_name(text(name))
-                .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.as_deref().map(text))
-        });
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(self.topic))
-            .with_configs(configs.collect());
+        let resource = incremental((TOPIC_RESOURCE, self.topic), self.changes);
         let change = IncrementalChange { resource, gate: self.gate, validate_only: self.validate_only };
         let response = connection.batched_write(change, send_batch).await?;
         let result = response
             .responses
             .iter()
             .find(|result| result.resource_name.as_str() == self.topic)
-            .ok_or_else(|| missing_topic(connection, &INCREMENTAL_ALTER_CONFIGS))?;
+            .ok_or_else(|| missing_resource(connection, &INCREMENTAL_ALTER_CONFIGS))?;
         check_admin_result(result.error_code, result.error_message.as_ref())
     }
 
@@ -128,7 +165,8 @@ impl Alteration<'_> {
             .with_resources(vec![resource])
             .with_validate_only(self.validate_only);
         let response = connection.call_gated(&ALTER_CONFIGS, &request, self.gate).await?;
-        let result = response.responses.first().ok_or_else(|| missing_topic(connection, &ALTER_CONFIGS))?;
+        let result =
+            response.responses.first().ok_or_else(|| missing_resource(connection, &ALTER_CONFIGS))?;
         check_admin_result(result.error_code, result.error_message.as_ref())?;
         if !self.validate_only && merged != before {
             wait_for_change(connection, self.topic, &before).await;
@@ -228,8 +266,8 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn missing_topic(connection: &Connection, api: &Api) -> Error {
-    let reason = format!("{} response without the topic", api.name);
+fn missing_resource(connection: &Connection, api: &Api) -> Error {
+    let reason = format!("{} response without the resource", api.name);
     Error::Protocol { address: connection.address().to_owned(), reason }
 }
 

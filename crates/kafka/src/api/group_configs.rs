@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{
-    ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
-};
+use kafka_protocol::messages::{ApiKey, DescribeConfigsRequest, ListConfigResourcesRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::alter_configs::INCREMENTAL_ALTER_CONFIGS;
+use super::alter_configs::alter_resource;
 use super::topics::DESCRIBE_CONFIGS;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I8, I16, I32, Str, Tags};
@@ -96,23 +93,7 @@ pub async fn alter(
     changes: &BTreeMap<&str, Option<String>>,
     gate: Gate,
 ) -> Result<(), Error> {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let mut resource =
-        AlterConfigsResource::default().with_resource_type(GROUP_RESOURCE).with_resource_name(text(group));
-    for (key, value) in changes {
-        resource.configs.push(
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.as_deref().map(text)),
-        );
-    }
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, Some(gate)).await?;
-    let name = INCREMENTAL_ALTER_CONFIGS.name;
-    let result = response.responses.first().ok_or_else(|| missing_group(connection, name))?;
-    ErrorCode::check(result.error_code, name)
+    alter_resource(connection, (GROUP_RESOURCE, group), changes, Some(gate)).await
 }
 
 fn missing_group(connection: &Connection, api: &str) -> Error {

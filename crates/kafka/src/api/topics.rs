@@ -12,7 +12,7 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use kafka_protocol::protocol::StrBytes;
 use runtime::batch::Batched;
 
-pub use super::alter_configs::{alter_topic_configs, validate_topic_configs};
+pub use super::alter_configs::{alter_broker_config, alter_topic_configs, validate_topic_configs};
 pub use super::delete_topics::{delete_topic, delete_topics, is_deletion_refused};
 use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
 use crate::client::{Client, topic_name};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
-use actors::lifecycle::single_replica::moves;
+use actors::lifecycle::single_replica::{THROTTLED_REPLICAS, moves};
 use catalog::single_replica::SingleReplica;
 use catalog::{Catalog, Link};
 use data_path::clusters::high_watermarks::is_same_topic;
@@ -27,7 +27,8 @@ pub async fn add(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
             Err(why) => format!("raise that to {} with kafka-reassign-partitions ({why})", single.factor()),
         };
         warnings.push(format!(
-            "topic '{name}' on '{}' had one replica for its first copy, and {step}; then set {MIN_IN_SYNC}={} on it",
+            "topic '{name}' on '{}' had one replica for its first copy, and {step}; then set {MIN_IN_SYNC}={} on it, and delete \
+             its {THROTTLED_REPLICAS}",
             link.destination, single.min_in_sync
         ));
     }

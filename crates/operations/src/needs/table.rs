@@ -123,7 +123,12 @@ pub static RULES: &[Rule] = &[
         .when(|subject| subject.link.is_read_only())
         .required(&[Mirroring])
         .wanted(SET_UPS),
-    grant(Destination, Cluster, &[Alter], "copy a long backlog of transactions with one replica"),
+    grant(
+        Destination,
+        Cluster,
+        &[Alter, AlterConfigs],
+        "copy a long backlog of transactions with one replica",
+    ),
     grant(Destination, Cluster, &[ClusterAction], "fill the gaps of transactional and compacted topics")
         .when(|subject| subject.uses_markers() && offers_markers(subject.destination))
         .wanted(MIRRORS),

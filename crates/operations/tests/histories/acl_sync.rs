@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::Arc;
 
 use access_rules::link::{AclLists, plan_link, suspension};
 use access_rules::meaning::AccessFacts;

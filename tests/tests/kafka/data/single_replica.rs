@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use tests::kafka::client::own_topic_configs;
+use tests::kafka::client::{own_topic_configs, write_keyed};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::transactions::{TransactionalProducer, wait_ended};
 use tests::load::{PROFILES, create_topic};
@@ -16,6 +16,8 @@ use tests::verify::wire::Marker;
 use tests::wait_until;
 
 const TOPIC: &str = "ledger";
+/// A client of west writes to this topic.
+const OWN: &str = "own";
 const PARTITIONS: i32 = 4;
 const LIMIT: Duration = Duration::from_secs(120);
 const ANNOUNCEMENT: &str = "will have only one replica";
@@ -73,15 +75,27 @@ fn a_backlog_is_copied_to_one_replica_and_then_to_all() {
 
             west.kill(2)?;
             west.restart(2)?;
+            create_topic(&west.bootstrap(), OWN, 1, &[])?;
+            wait_until("the node has seen west's own client", LIMIT, || {
+                write_keyed(&west.bootstrap(), OWN, 0, 1)?;
+                ensure!(node.metric_with("lockstep_destination_client_write_bytes_per_second", "")? > 0.0, "not yet");
+                Ok(())
+            })?;
             node.cli(&["link", "update", LINK, "--config", "throughput.max.bytes.per.second=100000000"])?;
-            wait_caught_up(&mut node, &east, &west, (LINK, TOPIC), LIMIT)?;
             wait_until("the replicas are in sync", LIMIT, || {
+                write_keyed(&west.bootstrap(), OWN, 0, 1)?;
                 let risks = risks(&node)?;
                 ensure!(!risks.contains("FEWER_REPLICAS"), "{risks}");
                 Ok(())
             })?;
             ensure!(replicas_on(&west) == 3, "a broker lacks partitions");
-            ensure!(!own_topic_configs(&west.bootstrap(), TOPIC)?.contains_key("min.insync.replicas"));
+            let configs = own_topic_configs(&west.bootstrap(), TOPIC)?;
+            ensure!(!configs.keys().any(|key| key.ends_with(".replicas")), "{configs:?}");
+            let log = node.log_text()?;
+            let changes = Vec::from_iter(log.lines().filter(|line| line.contains("changed the replication throttle")));
+            let count = |rate| changes.iter().filter(|line| line.contains(rate)).count();
+            ensure!(count("Some(10007531)") > 0 && count("None") == count("Some("), "{changes:#?}");
+            wait_caught_up(&mut node, &east, &west, (LINK, TOPIC), LIMIT)?;
             let (source, mirror) = sides(&east, &west, TOPIC);
             compare_images(&source, &mirror, check_exact)?;
             node.sigterm()
