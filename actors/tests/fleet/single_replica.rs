@@ -28,6 +28,7 @@ async fn start(saving_ms: &str, prepare: impl Fn(&TestFleet)) -> TestFleet {
     let mut clusters = Clusters::new(PARTITIONS, SECOND / 1_000);
     clusters.link_configs.insert(Link::SINGLE_REPLICA_KEY.into(), saving_ms.into());
     clusters.mirror_configs.insert("min.insync.replicas".into(), "2".into());
+    clusters.west.with(|state| state.settings.offers_log_sizes = true);
     let world = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters };
     for _ in 0..GAPS {
         world.write_once();

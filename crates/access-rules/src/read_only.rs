@@ -11,6 +11,7 @@ use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, concerns, host};
 
 use crate::grants::{Topics, grants_write};
+use crate::readers::is_at_home;
 use crate::settings::own_principals_of;
 
 const OPEN_BY_GRANT: &str = "an ACL grants that to User:*, and a DENY for User:* would stop Lockstep too; replace that \
@@ -193,12 +194,17 @@ pub struct AtStop {
 }
 
 impl AtStop {
-    /// `drills` has those of the topics whose clients are still at the source.
+    /// `drills` has those of the topics whose clients are still at the source. In the clients' home, also on a
+    /// way back, its own grants apply again at once.
     pub fn of(catalog: &Catalog, link: &Link, topics: &Topics, drills: &Topics) -> Self {
+        let stays = |denied: &DeniedWriter| {
+            drills.contains(&denied.topic)
+                && link.homes.way_back.is_none()
+                && Denial::OF_READERS.contains(&denied.denial)
+                && link.mirrors.get(&denied.topic).is_some_and(|mirror| !is_at_home(catalog, link, mirror))
+        };
         let (staying, ending) =
-            placed(catalog, link, |topic| topics.contains(topic)).into_iter().partition(|denied| {
-                drills.contains(&denied.topic) && Denial::OF_READERS.contains(&denied.denial)
-            });
+            placed(catalog, link, |topic| topics.contains(topic)).into_iter().partition(stays);
         Self { ending, staying }
     }
 

@@ -74,6 +74,13 @@ pub fn is_administrator(destination: &Authorizer<'_>, user: Requester<'_>) -> bo
         && destination.allows(user, Alter, &Resource::cluster()) == Some(true)
 }
 
+/// Returns true for a former source, unless a way back has made it the standby again.
+pub(crate) fn is_at_home(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
+    let is_way_back = |link: &Link| link.homes.way_back.is_some();
+    let routes = catalog.routes();
+    routes.leads_home(link, mirror) && (is_way_back(link) || !routes.opposite(link).any(is_way_back))
+}
+
 /// Returns the DENY ACLs that the link has recorded against the readers of these mirrors.
 pub fn recorded<'a>(
     catalog: &'a Catalog,
@@ -123,12 +130,9 @@ impl<'a> ReaderInput<'a> {
         self.catalog.routes().leads_home(self.link, mirror)
     }
 
-    /// Returns true for a former source, unless a way back has made it the standby again. It keeps the readers that it always
-    /// had, except those whose grants went with the clients.
+    /// A home keeps the readers that it always had, except those whose grants went with the clients.
     fn is_home_of(self, mirror: &MirrorTopic) -> bool {
-        let is_way_back = |link: &Link| link.homes.way_back.is_some();
-        self.was_source(mirror)
-            && (is_way_back(self.link) || !self.catalog.routes().opposite(self.link).any(is_way_back))
+        is_at_home(self.catalog, self.link, mirror)
     }
 
     /// Returns true if a link copies this grant of the destination to the source. A reverse link has inherited the filters

@@ -71,8 +71,9 @@ async fn set_rate(client: &Client, broker: i32, wanted: Option<i64>, gate: &Gate
     Ok(())
 }
 
-/// Checks that the broker would accept a rate, without setting one.
+/// Checks that the broker tells the sizes of its logs and would accept a rate, without setting one.
 pub(super) async fn validate(client: &Client, broker: i32) -> Result<(), Error> {
+    log_dirs::sizes_of(&client.control(broker).await?, Some(&BTreeSet::new())).await?;
     alter_broker_config(client, broker, RATE, Some(CATCH_UP_RATE.to_string()), None).await
 }
 
