@@ -11,7 +11,6 @@ use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, concerns, host};
 
 use crate::grants::{Topics, grants_write};
-use crate::readers::is_at_home;
 use crate::settings::own_principals_of;
 
 const OPEN_BY_GRANT: &str = "an ACL grants that to User:*, and a DENY for User:* would stop Lockstep too; replace that \
@@ -184,43 +183,6 @@ pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) ->
         .filter(|(writer, _)| writer.denial != Denial::RevokedReads)
         .map(|(writer, _)| writer.clone())
         .collect()
-}
-
-/// The placed ACLs of some mirrors that stop.
-pub struct AtStop {
-    pub ending: Vec<DeniedWriter>,
-    /// These keep the readers whom the source refuses out of a drill.
-    pub staying: Vec<DeniedWriter>,
-}
-
-impl AtStop {
-    /// `drills` has those of the topics whose clients are still at the source. In the clients' home, also on a
-    /// way back, its own grants apply again at once.
-    pub fn of(catalog: &Catalog, link: &Link, topics: &Topics, drills: &Topics) -> Self {
-        let stays = |denied: &DeniedWriter| {
-            drills.contains(&denied.topic)
-                && link.homes.way_back.is_none()
-                && Denial::OF_READERS.contains(&denied.denial)
-                && link.mirrors.get(&denied.topic).is_some_and(|mirror| !is_at_home(catalog, link, mirror))
-        };
-        let (staying, ending) =
-            placed(catalog, link, |topic| topics.contains(topic)).into_iter().partition(stays);
-        Self { ending, staying }
-    }
-
-    /// Names the readers who stay denied this topic.
-    pub fn remark(&self, topic: &str) -> Option<String> {
-        let denied =
-            self.staying.iter().filter(|denied| &*denied.topic == topic && denied.denial == Denial::Reads);
-        let readers = Vec::from_iter(denied.map(|denied| &denied.principal));
-        (!readers.is_empty()).then(|| {
-            format!(
-                "the source still responds, so this may be a drill, and Lockstep keeps denying {} whom the source refuses. \
-                 That ends when the clients have moved; to admit them now, delete their DENY ACLs on this topic",
-                text::named("principal", readers.into_iter(), MESSAGE_NAMES_MAX)
-            )
-        })
-    }
 }
 
 #[cfg(test)]

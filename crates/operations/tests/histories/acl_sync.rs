@@ -8,6 +8,7 @@ use access_rules::meaning::AccessFacts;
 use access_rules::mirrors::DestinationMirrors;
 use access_rules::other_links::block_of;
 use access_rules::settings::AclSettings;
+use access_rules::stop::denies::AtStop;
 use access_rules::stop::destination::KnownAcls;
 use access_rules::stop::topic::SetInput;
 use access_rules::upstream::origin_acls;
@@ -205,7 +206,7 @@ impl World {
     pub fn open_mirror(&mut self, link: &Link, name: &Arc<str>, is_drill: bool) -> Played {
         let topics = Topics::from([name.clone()]);
         let drills = if is_drill { topics.clone() } else { Topics::new() };
-        self.lift_denies(link, &read_only::AtStop::of(&self.fleet.catalog, link, &topics, &drills).ending)
+        self.lift_denies(link, &AtStop::of(&self.fleet.catalog, link, &topics, &drills).ending)
     }
 
     /// Deletes the DENY ACLs that no mirror needs any more.

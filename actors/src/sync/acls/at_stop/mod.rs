@@ -14,8 +14,8 @@ use std::sync::Arc;
 use access_rules::denied_writes::{has_risk, is_blanket_deny};
 use access_rules::grants::{Topics, applying_to, grants_change, narrowed};
 use access_rules::patterns::risk;
-use access_rules::read_only::AtStop;
 use access_rules::settings::AclSettings;
+use access_rules::stop::denies::AtStop;
 use access_rules::stop::topic::{
     SetInput, TopicAcls, TopicOutcome, listed, remark, stays_open, withheld_grants,
 };

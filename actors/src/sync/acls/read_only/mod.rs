@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use access_rules::grants::Topics;
 use access_rules::other_links::own_denies;
-use access_rules::read_only::{AtStop, DenyPlan, Facts, declared_principals, deny, is_placed, needs, placed};
+use access_rules::read_only::{DenyPlan, Facts, declared_principals, deny, is_placed, needs, placed};
 use access_rules::record::written;
+use access_rules::stop::denies::AtStop;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{Denial, DeniedWriter, DenyState};
 use catalog::{Action, Catalog, Link};
