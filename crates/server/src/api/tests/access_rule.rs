@@ -168,15 +168,26 @@ async fn a_wide_grant_of_the_destination_reads_no_record_until_it_is_accepted() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_later_wide_grant_is_denied_until_the_stop() {
-    let node = TestNode::with_acls(&[], &[]).await;
-    node.link_without_acl_sync().await;
-    sleep(SETTLED).await;
-    node.west().grant(&[READS_ALL]);
-    sleep(SETTLED).await;
-    assert!(!node.west().allows(Read, "orders"));
-    node.plan_and_run(OUT, "failover", json!({})).await;
-    assert!(node.west().allows(Read, "orders"));
+async fn a_later_wide_grant_is_denied_until_the_clients_move() {
+    for is_outage in [true, false] {
+        let node = TestNode::with_acls(&[], &[]).await;
+        node.link_without_acl_sync().await;
+        sleep(SETTLED).await;
+        node.west().grant(&[READS_ALL]);
+        sleep(SETTLED).await;
+        assert!(!node.west().allows(Read, "orders"));
+        if is_outage {
+            node.east().stop_broker(1, Stop::Crash);
+        }
+        node.plan_and_run(OUT, "failover", json!({})).await;
+        assert_eq!(node.west().allows(Read, "orders"), is_outage);
+        sleep(SETTLED).await;
+        assert_eq!(node.west().allows(Read, "orders"), is_outage, "a drill opens nothing");
+
+        node.west().write_until("orders", 0, 100);
+        sleep(Duration::from_secs(90)).await;
+        assert!(node.west().allows(Read, "orders"), "the producers have moved");
+    }
 }
 
 #[tokio::test(start_paused = true)]
