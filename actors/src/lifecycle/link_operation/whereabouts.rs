@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::read_only::Denial;
 use catalog::risks::RiskKind;
 use catalog::whereabouts::{SIGHTINGS_MAX, Side, Sighting};
 use catalog::{Action, Catalog, Link, MirrorTopic};
@@ -22,11 +23,18 @@ const UNUSED_FOR: Duration = Duration::from_secs(60);
 /// A source whose clients have outlasted the failover needs this time instead, because they may only be pausing.
 const QUIET_FOR: Duration = Duration::from_secs(300);
 
-/// Returns the stopped mirrors that other standbys depend on, and the running ones whose clients may return.
+/// Returns the stopped mirrors that other standbys depend on or that have denied readers in a drill, and the running ones
+/// whose clients may return.
 fn watched<'a>(catalog: &Catalog, link: &'a Link) -> impl Iterator<Item = &'a MirrorTopic> {
     let has_other_copies = catalog.routes().has_other_copies(link);
+    let denied = catalog.denied_writers(link).filter(|(denied, _)| denied.denial == Denial::Reads);
+    let denying = BTreeSet::from_iter(denied.map(|(denied, _)| denied.topic.clone()));
     link.mirrors.values().map(|mirror| &**mirror).filter(move |mirror| match mirror.stop {
-        Some(_) => has_other_copies && mirror.may_have_taken_clients(),
+        Some(_) => {
+            let has_denied = mirror.whereabouts.seen_at.is_some()
+                || (mirror.is_drilled() && denying.contains(&mirror.name));
+            mirror.may_have_taken_clients() && (has_other_copies || has_denied)
+        }
         None => mirror.whereabouts.left_for.is_some(),
     })
 }
