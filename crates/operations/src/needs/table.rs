@@ -13,7 +13,9 @@ use kafka::api::acls::Operation::{
 use kafka::api::versions::ApiKey;
 use offset_rules::settings::OffsetSettings;
 use settings::key::Key;
-use settings::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
+use settings::link_keys::{
+    ACL_SYNC_ENABLE, GAP_FILL_SINGLE_REPLICA_MS, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE,
+};
 
 use super::Side::{self, Destination, Source};
 use super::Step::{
@@ -128,7 +130,8 @@ pub static RULES: &[Rule] = &[
         Cluster,
         &[Alter, AlterConfigs],
         "copy a long backlog of transactions with one replica",
-    ),
+    )
+    .when(asks_for_single_replica),
     grant(Destination, Cluster, &[ClusterAction], "fill the gaps of transactional and compacted topics")
         .when(|subject| subject.uses_markers() && offers_markers(subject.destination))
         .wanted(MIRRORS),
@@ -243,6 +246,12 @@ impl Rule {
 fn selects_by_pattern(subject: &Subject<'_>) -> bool {
     let groups = OffsetSettings::of(&subject.link.configs).map(|settings| settings.filters);
     [filters_of(subject.link), groups].iter().flatten().any(|filters| !filters.has_only_literal_names())
+}
+
+/// ALTER_CONFIGS on the cluster changes the brokers' settings, so a link with the default value does not ask for it.
+fn asks_for_single_replica(subject: &Subject<'_>) -> bool {
+    let saving_ms = GAP_FILL_SINGLE_REPLICA_MS.configured_number(&subject.link.configs);
+    saving_ms.is_some_and(|ms| ms >= 0) || !subject.link.single_replicas.is_empty()
 }
 
 fn syncs_back(subject: &Subject<'_>) -> bool {
