@@ -75,7 +75,7 @@ pub fn is_administrator(destination: &Authorizer<'_>, user: Requester<'_>) -> bo
 }
 
 /// Returns true for a former source, unless a way back has made it the standby again.
-pub(crate) fn is_at_home(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
+fn is_at_home(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
     let is_way_back = |link: &Link| link.homes.way_back.is_some();
     let routes = catalog.routes();
     routes.leads_home(link, mirror) && (is_way_back(link) || !routes.opposite(link).any(is_way_back))

@@ -7,7 +7,6 @@ use catalog::{Catalog, Link};
 
 use crate::grants::Topics;
 use crate::read_only::placed;
-use crate::readers::is_at_home;
 
 /// The placed ACLs of some mirrors that stop.
 pub struct AtStop {
@@ -17,14 +16,10 @@ pub struct AtStop {
 }
 
 impl AtStop {
-    /// `drills` has those of the topics whose clients are still at the source. In the clients' home, also on a
-    /// way back, its own grants apply again at once.
+    /// `drills` has those of the topics whose clients are still at the source.
     pub fn of(catalog: &Catalog, link: &Link, topics: &Topics, drills: &Topics) -> Self {
         let stays = |denied: &DeniedWriter| {
-            drills.contains(&denied.topic)
-                && link.homes.way_back.is_none()
-                && Denial::OF_READERS.contains(&denied.denial)
-                && link.mirrors.get(&denied.topic).is_some_and(|mirror| !is_at_home(catalog, link, mirror))
+            drills.contains(&denied.topic) && Denial::OF_READERS.contains(&denied.denial)
         };
         let (staying, ending) =
             placed(catalog, link, |topic| topics.contains(topic)).into_iter().partition(stays);

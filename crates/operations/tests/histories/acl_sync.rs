@@ -210,7 +210,7 @@ impl World {
     }
 
     /// Deletes the DENY ACLs that no mirror needs any more.
-    fn lift_unneeded(&mut self, link: &Link) -> Played {
+    pub fn lift_unneeded(&mut self, link: &Link) -> Played {
         let mut unneeded = read_only::placed(&self.fleet.catalog, link, |_| true);
         unneeded.retain(|denied| !link.needs_deny(denied));
         self.lift_denies(link, &unneeded)

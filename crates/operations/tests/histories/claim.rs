@@ -11,7 +11,7 @@ use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationKind, OperationRequest};
 use catalog::stop::StopKind;
 use catalog::whereabouts::{Side, Sighting};
-use catalog::{Action, Command, Link};
+use catalog::{Action, Command, Link, LinkId};
 use data_path::status::readings::Check;
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use operations::views::link_operation::OperationPlan;
@@ -90,13 +90,17 @@ impl World {
         }
         let Phase::Drill(id) = self.phase.clone() else { return Ok(()) };
         // The manager of a drilled link sees these records arrive at its source.
-        let link = self.link(&id);
+        self.sight_clients(&id, Side::Source)
+    }
+
+    pub fn sight_clients(&mut self, id: &LinkId, side: Side) -> Played {
+        let link = self.link(id);
         let sightings = link.mirrors.values().map(|mirror| Sighting {
             topic: mirror.name.clone(),
             producer: mirror.producer,
-            side: Side::Source,
+            side,
         });
-        self.apply(Action::RecordSightings { link: id, sightings: sightings.collect() })
+        self.apply(Action::RecordSightings { link: id.clone(), sightings: sightings.collect() })
     }
 
     /// Adds what the nodes have read. The model has no topic configs, so their check finds nothing.

@@ -224,7 +224,7 @@ pub enum Event {
     Migrate(Via, Writers),
     /// The operator deletes the first stopped mirror of a migrated link, or else that link.
     Dismantle(Via),
-    /// Every cluster before the link's destination is lost. All clients move there and consume, which ends the history.
+    /// The link fails over beside a source that responds. All clients move and consume, which ends the history.
     Leave(Via),
 }
 

@@ -288,17 +288,12 @@ impl World {
         Ok(())
     }
 
-    /// A drill's stop opens no topic to a reader whom both the mirror and its source have refused, except in a cluster
-    /// where the topic has lived, whose own grants apply again.
+    /// A drill's stop opens no topic to a reader whom both the mirror and its source have refused.
     pub fn judge_drill(&self, before: &Self, link: &Link) -> Played {
         for mirror in running(link) {
             let place = Place(destination(link), mirror.name.clone());
             let origin = Place(source(link), mirror.source_topic.clone());
-            let stream = self.log(&place).stream;
-            let is_home = before.judge.has_lived_at.contains(&(stream, place.0))
-                && !(stream.0 != place.0 && self.edges == [Edge(stream.0, place.0, Kind::Plain)]);
-            let mut grants =
-                before.on_topic(&place).filter(|acl| acl.operation == Operation::Read && !is_home);
+            let mut grants = before.on_topic(&place).filter(|acl| acl.operation == Operation::Read);
             let is_leak = |acl: &&Acl| {
                 self.admits(&place, acl) && !before.admits(&place, acl) && !self.admits(&origin, acl)
             };

@@ -520,3 +520,19 @@ fn the_standbys_auditor_reads_nothing_in_a_drill() {
     let events = [Drill(OUT, Group(East, Reader::Job)), Settle, Resume, Settle];
     assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadAll(West))], &events);
 }
+
+#[test]
+fn the_homes_auditor_reads_a_topic_from_abroad_once_its_clients_have_arrived() {
+    assert_no_fault(
+        &[Edge(East, West, Plain), Edge(West, East, Plain)],
+        &[Create(ORDERS), Grant(ReadAll(East)), Create(Stream(West, A))],
+        &[Switch(OUT, Unasked), Create(Stream(East, New)), Leave(HOME)],
+    );
+}
+
+#[test]
+fn a_drill_of_the_way_back_opens_no_topic_from_abroad() {
+    let drill = Drill(HOME, Group(East, Reader::Job));
+    let events = [Switch(OUT, Unasked), Create(Stream(East, New)), Settle, drill, Settle, Resume, Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS), Grant(ReadAll(East))], &events);
+}

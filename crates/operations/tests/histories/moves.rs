@@ -401,6 +401,9 @@ impl World {
             .filter_map(|link| link.risks.get(&RiskKind::ShareGroupsNotSynced));
         let named = Vec::from_iter(risks.flat_map(|risk| risk.observed.groups.first.iter().cloned()));
         self.run(id, OperationRequest::FailOver)?;
+        // The source still responds, so the stop counts as a drill until the manager has seen the clients move.
+        self.sight_clients(id, Side::Destination)?;
+        self.lift_unneeded(&self.link(id))?;
         let moved = self.copies(&link);
         let owners = BTreeSet::from_iter(moved.iter().map(|(stream, _)| stream.0));
         self.move_clients(&link, moved)?;
