@@ -37,8 +37,9 @@ pub enum OpenError {
     #[error("{} is in format {found}, but this build reads only formats up to {reads}: use a newer lockstep", file.display())]
     NewerFormat { file: PathBuf, found: u32, reads: u32 },
     #[error(
-        "{} is damaged ({what}): do not repair it by hand. Let the node join again as a new node or, if it \
-         is the only node of its fleet, restore the data directory from a backup",
+        "{} is damaged ({what}): do not repair it by hand. Let the node join again as a new node. If it \
+         is the only node of its fleet, start it with an empty data directory and run 'lockstep link recover' for each \
+         link, or restore the data directory from a backup",
         file.display()
     )]
     Corrupt { file: PathBuf, what: String, source: Option<Cause> },

@@ -26,11 +26,27 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// of commands.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
+/// A member that takes a snapshot over a narrow line responds once for each chunk.
+const RESPONDED_WITHIN: Duration = Duration::from_secs(15);
+
 impl Consensus {
     /// Returns the members of the Raft group as this node knows them. Only the leader reports any member as
     /// caught up.
     pub fn members(&self) -> RaftMembers {
         self.inner.members()
+    }
+
+    /// Returns the voters that have responded recently, but lack the entry at `index`. Only the leader knows any.
+    pub fn responding_voters_below(&self, index: u64) -> Vec<NodeId> {
+        let metrics = self.inner.raft.metrics().borrow().clone();
+        let Some(matched) = &metrics.replication else { return Vec::new() };
+        // A new leader knows no member's log before its first response.
+        let is_below = |id: &u64| matched.get(id).copied().flatten().is_some_and(|last| last.index < index);
+        let voters = metrics.membership_config.voter_ids();
+        voters
+            .filter(|id| is_below(id) && self.inner.rpc.seen_within(*id, RESPONDED_WITHIN))
+            .map(NodeId)
+            .collect()
     }
 
     /// Starts replicating the log to a node. [`RaftMembers::caught_up`] shows when the node has caught up.

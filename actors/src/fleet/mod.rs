@@ -98,6 +98,7 @@ impl FleetMember {
             () = self.coordinator.run() => {}
             () = self.paths.run() => {}
             () = self.follow_applied() => {}
+            () = self.heartbeat_sender.status_registry.fitness.coordinator.keep() => {}
         }
     }
 

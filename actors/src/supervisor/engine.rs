@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::command::NodeDescription;
-use catalog::{Action, Catalog, NodeId, NodeState, placement};
+use catalog::{Action, Catalog, Feature, NodeId, NodeState, placement};
 use consensus::{Consensus, SubmitError};
+use data_path::clusters::known_stamps::KnownStamps;
 use data_path::lease::NodeLease;
 use data_path::pipeline::credit::CreditLimits;
 use data_path::pipeline::memory::NodeMemory;
@@ -35,14 +36,26 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 /// Records in the catalog that this process now runs the node, and retries until the command is committed.
 ///
 /// The command raises the assignment epoch of every partition for which the previous process may still have
-/// requests in flight. Nothing may be mirrored before it is committed.
+/// requests in flight. Nothing may be mirrored before it is committed. `started_at_ms` identifies the process.
 ///
 /// # Errors
 /// Returns an error if consensus has stopped or the catalog rejects the command. A retry fixes neither.
-pub async fn record_start(consensus: &Consensus, description: &NodeDescription) -> Result<(), SubmitError> {
+pub async fn record_start(
+    consensus: &Consensus,
+    description: &NodeDescription,
+    started_at_ms: i64,
+) -> Result<(), SubmitError> {
     let (node, mut has_logged) = (consensus.node_id(), false);
     loop {
-        match consensus.submit(Action::RecordStart { node, description: description.clone() }).await {
+        let (applied, description) = (consensus.watch().borrow().clone(), description.clone());
+        let action = match applied.catalog.supports(Feature::SafeDefaults)
+            && applied.catalog.nodes.contains_key(&node)
+        {
+            true => Action::RecordProcess { node, description, started_at_ms },
+            false => Action::RecordStart { node, description },
+        };
+        drop(applied);
+        match consensus.submit(action).await {
             Ok(_) => return Ok(()),
             Err(error @ (SubmitError::Stopped | SubmitError::Refused(_))) => return Err(error),
             Err(error) if !std::mem::replace(&mut has_logged, true) => {
@@ -126,6 +139,7 @@ impl Engine {
             credit: NodeMemory::new(credit),
             governors: Arc::default(),
             reports: Default::default(),
+            stamps: KnownStamps::for_links(port.clone()),
             started_at: Instant::now(),
         };
         let critical = CriticalTasks::default();

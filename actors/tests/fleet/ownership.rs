@@ -80,7 +80,7 @@ async fn a_record_replaces_the_former_one_until_its_writer_is_fenced() {
         async || store::read(client, &old.id).await.expect("readable").map(|record| record.bytes.to_vec());
     assert_eq!(store::take_over(client, &old.id, now).await, Err(StoreError::Missing));
     for bytes in [vec![7; 1_200_000], b"old".to_vec()] {
-        store::write(client, old, &bytes, now, None).await.expect("written");
+        store::write(client, old, &bytes, now, None, None).await.expect("written");
         assert!(read().await == Some(bytes));
     }
     assert_eq!(
@@ -95,14 +95,15 @@ async fn a_record_replaces_the_former_one_until_its_writer_is_fenced() {
     assert!(began.elapsed() >= RECOVERY_WAIT);
     assert!(first.is_ok() != second.is_ok(), "exactly one recovery wins: {first:?} {second:?}");
     let new = &Link { ownership: first.or(second).expect("a winner"), ..old.clone() };
-    let is_fenced =
-        async || matches!(store::write(client, old, b"late", now, None).await, Err(StoreError::Taken(_)));
+    let is_fenced = async || {
+        matches!(store::write(client, old, b"late", now, None, None).await, Err(StoreError::Taken(_)))
+    };
     assert!(is_fenced().await);
     store::remove(client, old, now).await.expect("nothing to do");
     assert_eq!(read().await, Some(b"old".to_vec()));
 
     clusters.west.with(|state| state.delete_topic(&topic));
-    store::write(client, new, b"new", now, None).await.expect("written");
+    store::write(client, new, b"new", now, None, None).await.expect("written");
     store::remove(client, new, now).await.expect("removed");
     assert_eq!(read().await, None);
     assert!(is_fenced().await, "the claim outlives the topic's deletion and the link");
@@ -177,8 +178,9 @@ async fn an_idle_fleet_reads_the_claims_once_a_minute() {
     world.west.interceptors().add(move |caller: &Caller, request: &ListOffsetsRequest| {
         // The throttle polls the high watermarks of all topics, and only a reading asks for the log start.
         const EARLIEST: i64 = -2;
-        let is_reading =
-            reads_claims(caller, request) && request.topics[0].partitions[0].timestamp == EARLIEST;
+        let is_reading = reads_claims(caller, request)
+            && request.topics[0].partitions[0].timestamp == EARLIEST
+            && request.topics[0].partitions[0].partition_index == 1;
         counted.fetch_add(usize::from(is_reading), Ordering::Relaxed);
         Fault::Pass
     });
@@ -216,8 +218,14 @@ async fn a_block_at_the_source_can_be_lifted_without_the_claims_but_not_after_a_
     let clusters = Clusters::without_topics(1);
     let link = recorded_link();
     let client = other_fleet(&clusters);
-    store::write(&client, &link, b"record", now_ms(&clusters), None).await.expect("written");
-    let dials = LinkDials::new(&link, &config("lockstep"), clusters.dial(), clusters.clocks().uptime);
+    store::write(&client, &link, b"record", now_ms(&clusters), None, None).await.expect("written");
+    let dials = LinkDials::new(
+        &link,
+        &config("lockstep"),
+        clusters.dial(),
+        clusters.clocks().uptime,
+        Default::default(),
+    );
     let at_source = dials.source.write_guard().expect("a guard");
     let at_destination = dials.destination.write_guard().expect("a guard");
     let hidden = hide_claims(&clusters);

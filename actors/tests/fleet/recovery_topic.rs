@@ -19,7 +19,7 @@ async fn without_trims_the_topic_has_a_size_limit_and_only_its_end_is_read() {
     // The last record has more fragments than a reader starts with.
     let large = vec![7; 2_200_000];
     for bytes in (0..50).map(|number| vec![number]).chain([large.clone()]) {
-        store::write(client, link, &bytes, now_ms(&clusters), None).await.expect("written");
+        store::write(client, link, &bytes, now_ms(&clusters), None, None).await.expect("written");
     }
     let lowest_offset = Arc::new(AtomicI64::new(i64::MAX));
     let seen = lowest_offset.clone();
@@ -44,7 +44,7 @@ async fn a_record_is_removed_although_its_topic_cannot_be_deleted() {
         let client = &other_fleet(&clusters);
         let link = &recorded_link();
         for _ in 0..2 {
-            store::write(client, link, b"record", now_ms(&clusters), None).await.expect("written");
+            store::write(client, link, b"record", now_ms(&clusters), None, None).await.expect("written");
             assert!(store::read(client, &link.id).await.expect("readable").is_some());
             store::remove(client, link, now_ms(&clusters)).await.expect("removed");
             assert_eq!(store::read(client, &link.id).await, Ok(None));
@@ -59,7 +59,7 @@ async fn a_broker_that_is_down_still_gets_a_replica() {
         clusters.west.stop_broker(brokers, Stop::Clean);
         let client = &other_fleet(&clusters);
         let link = &recorded_link();
-        store::write(client, link, b"record", now_ms(&clusters), None).await.expect("written");
+        store::write(client, link, b"record", now_ms(&clusters), None, None).await.expect("written");
         let name = store::topic_name(&link.id);
         let replicas =
             clusters.west.with(|state| state.partition(&name, 1).expect("a partition").replicas.len());

@@ -1,8 +1,10 @@
 //! Sends openraft's requests to one member.
 
 use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use catalog::{NodeId, codec};
 use openraft::error::{
     InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, SnapshotMismatch,
@@ -14,13 +16,19 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, SnapshotSegmentId};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
 
+use super::transfer::{Line, PART_BYTES_MIN, Route, Transfer};
 use super::wire::{Append, Blob, RaftRequest, RaftResponse};
 use super::{CALL_BYTES_MAX, Rpc, RpcError};
-use crate::raft::{Entry, LogId, Types, Vote};
+use crate::raft::{Entry, LogId, Types};
 
 /// The delay between calls to an unreachable member. A node restart takes about this long.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);
+
+/// openraft repeats an attempt at once, so each one first waits this long for a running transfer.
+const TRANSFER_WAIT: Duration = Duration::from_millis(10);
 
 /// The space reserved in a call for everything except the entries.
 const CALL_HEAD_BYTES: usize = 1024;
@@ -33,49 +41,56 @@ pub(crate) struct RaftClientFactory(pub(crate) Rpc);
 pub(crate) struct RaftClient {
     calls: Rpc,
     to: u64,
-    /// The log id of an entry that is being sent in parts, and the number of bytes that the member has
-    /// received. The transfer resumes here, because it can take longer than openraft allows for one attempt.
-    parts: Option<(LogId, usize)>,
+    line: Arc<Mutex<Line>>,
+    transfer: Option<Transfer>,
 }
 
 impl RaftNetworkFactory<Types> for RaftClientFactory {
     type Network = RaftClient;
 
     async fn new_client(&mut self, to: u64, _node: &BasicNode) -> RaftClient {
-        RaftClient { calls: self.0.clone(), to, parts: None }
+        RaftClient { calls: self.0.clone(), to, line: Arc::default(), transfer: None }
     }
 }
 
 impl RaftClient {
-    /// Sends a request that is too large for one call in several parts.
-    async fn send_in_parts(
+    async fn send_at_once(&self, request: Bytes, within: Duration) -> Result<RaftResponse, RpcError> {
+        let began = Instant::now();
+        let response = self.calls.send(self.to, request, within).await?;
+        self.line.lock().record_round_trip(began.elapsed());
+        Ok(response)
+    }
+
+    /// Answers an attempt while the transfer of an earlier one is running, or has ended since. openraft takes the start of
+    /// an attempt as the time at which the member has confirmed the leader, so only a new call may answer it.
+    async fn confirm_transfer(
         &mut self,
-        vote: Vote,
-        last: LogId,
-        whole: &[u8],
+        commit: Option<LogId>,
         within: Duration,
     ) -> Result<RaftResponse, RpcError> {
-        loop {
-            let offset = match self.parts {
-                Some((log_id, offset)) if log_id == last && offset < whole.len() => offset,
-                _ => 0,
-            };
-            let end = whole.len().min(offset + CALL_BYTES_MAX);
-            let part = RaftRequest::Part {
-                vote,
-                offset: offset as u64,
-                total: whole.len() as u64,
-                data: Blob(whole[offset..end].to_vec()),
-            };
-            match self.calls.call(self.to, &part, within).await? {
-                RaftResponse::PartsUpTo(received) => {
-                    self.parts = Some((last, usize::try_from(received).unwrap_or(0)));
-                }
-                response => {
-                    self.parts = None;
-                    return Ok(response);
-                }
-            }
+        let Some(transfer) = &mut self.transfer else {
+            return Err(RpcError::Unreadable(NodeId(self.to), None));
+        };
+        let mut has_failed = false;
+        if !transfer.has_arrived
+            && let Ok(ended) = timeout(TRANSFER_WAIT, transfer.response()).await
+        {
+            transfer.has_arrived = matches!(ended, Some(Ok(RaftResponse::Appended)));
+            has_failed = !transfer.has_arrived;
+        }
+        let (vote, has_arrived) = (transfer.vote, transfer.has_arrived);
+        let prev = if has_arrived { Some(transfer.last) } else { transfer.prev };
+        let held_before = transfer.prev;
+        // The next attempt sends the entries of a failed transfer again.
+        self.transfer.take_if(|_| has_failed);
+        let heartbeat = RaftRequest::Append(Append { vote, prev, commit, entries: Vec::new() });
+        let response = self.send_at_once(codec::encode(&heartbeat).into(), within).await?;
+        self.transfer.take_if(|_| has_arrived || !matches!(response, RaftResponse::Appended));
+        match response {
+            RaftResponse::Appended => Ok(RaftResponse::AppendedUpTo(prev)),
+            // A conflict is about the attempt's own `prev`, so it cannot report that the member has lost later entries.
+            RaftResponse::Conflict if prev != held_before => Err(RpcError::Unreadable(NodeId(self.to), None)),
+            response => Ok(response),
         }
     }
 
@@ -111,18 +126,41 @@ impl RaftNetwork<Types> for RaftClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed<RaftError<u64>>> {
         let AppendEntriesRequest { vote, prev_log_id: prev, leader_commit: commit, entries } = request;
-        let last = entries.last().map(|entry| entry.log_id);
-        let request = RaftRequest::Append(Append { vote, prev, commit, entries });
-        let bytes = codec::encode(&request);
-        let response = match (request, last) {
-            (RaftRequest::Append(Append { entries, .. }), Some(last)) if bytes.len() > CALL_BYTES_MAX => {
-                if entries.len() > 1 {
+        let (last, within) = (entries.last().map(|entry| entry.log_id), option.hard_ttl());
+        if last.is_some() {
+            self.transfer.take_if(|transfer| {
+                (transfer.vote, transfer.prev) != (vote, prev) || last < Some(transfer.last)
+            });
+        }
+        let response = if last.is_some() && self.transfer.is_some() {
+            self.confirm_transfer(commit, within).await
+        } else {
+            let request = RaftRequest::Append(Append { vote, prev, commit, entries });
+            let bytes = Bytes::from(codec::encode(&request));
+            match (request, last) {
+                (RaftRequest::Append(Append { entries, .. }), _)
+                    if bytes.len() > CALL_BYTES_MAX && entries.len() > 1 =>
+                {
                     let hint = entries_that_fit(&entries).max(1) as u64;
                     return Err(RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(hint)));
                 }
-                self.send_in_parts(vote, last, &bytes, option.hard_ttl()).await
+                (_, Some(last)) if bytes.len() > PART_BYTES_MIN => {
+                    let route = Route {
+                        calls: self.calls.clone(),
+                        to: self.to,
+                        line: self.line.clone(),
+                        attempt_time: within,
+                    };
+                    let response = self
+                        .transfer
+                        .insert(Transfer::start(route, vote, prev, last, bytes))
+                        .response()
+                        .await;
+                    self.transfer = None;
+                    response.unwrap_or(Err(RpcError::Unreadable(NodeId(self.to), None)))
+                }
+                _ => self.send_at_once(bytes, within).await,
             }
-            _ => self.calls.send(self.to, bytes.into(), option.hard_ttl()).await,
         };
         match response.map_err(to_unreachable)? {
             RaftResponse::Appended => Ok(AppendEntriesResponse::Success),

@@ -2,6 +2,7 @@
 //!
 //! - `wire`: the message types. They belong to this crate, and openraft's errors are never sent.
 //! - `client`: sends openraft's requests to one member over [`peers::Call`].
+//! - `transfer`: sends a large append in parts.
 //! - `server`: serves the requests of other members.
 //! - `detour`: asks for a vote through another voter.
 //!
@@ -11,6 +12,7 @@ mod client;
 mod detour;
 mod no_peers;
 mod server;
+mod transfer;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
@@ -32,8 +34,7 @@ pub(crate) use detour::DETOURS_AFTER;
 pub(crate) use no_peers::NoTransport;
 pub(crate) use server::AppendAssembler;
 
-/// The maximum payload of one call. The transport allows 8 MiB, but entries must arrive within
-/// [`crate::Options::append_timeout`] even on a 10 Mbit/s network.
+/// The maximum payload of one call. The transport allows 8 MiB, but a heartbeat may have to wait behind a call.
 pub(crate) const CALL_BYTES_MAX: usize = 512 * 1024;
 
 /// A contact of this age makes room for a new member's, because it may be that of a removed member. No decision reads one

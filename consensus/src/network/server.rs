@@ -132,7 +132,7 @@ impl Inner {
                 )),
                 Err(e) => RaftResponse::Failed(RemoteFailure::Unreadable(e.to_string())),
             },
-            // Each part counts as a heartbeat, because the leader sends no other heartbeat during the
+            // Each part counts as a heartbeat, because the leader's other heartbeats can be late during the
             // transfer.
             Err(received) => {
                 match self.append(Append { vote, prev: None, commit: None, entries: vec![] }).await {

@@ -110,3 +110,39 @@ async fn idle_members_make_few_calls() {
     assert!((10..=20).contains(&calls), "{calls} calls a second: two followers hear from it every 150 ms");
     assert_eq!(fleet.leader().await.status().last_applied, index, "nothing is proposed");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_behind_a_narrow_line_catches_up_and_keeps_a_majority_working() {
+    for seed in 0..3 {
+        let mut fleet = Fleet::of(3, seed).await;
+        let (leader, distant) = (fleet.leader().await.clone(), fleet.a_follower().await);
+        let (id, term) = (fleet.nodes[distant].id, leader.status().term);
+        // The leader first learns large parts on the wide line.
+        leader.submit(create("wide", 2_000_000)).await.expect("submit");
+        fleet.until_equal().await;
+        fleet.net.narrow(id);
+        for n in 0..10 {
+            leader.submit(create(&format!("c{n}"), 100_000)).await.expect("submit");
+        }
+        let index = leader.status().last_applied;
+        sleep(10 * SECOND).await;
+        assert_eq!(leader.responding_voters_below(index), [id], "seed {seed}");
+        sleep(60 * SECOND).await;
+        assert_eq!(fleet.nodes[distant].get().status().last_applied, index, "seed {seed}");
+        assert_eq!(leader.responding_voters_below(index), []);
+
+        let near = (0..3)
+            .find(|number| ![id, leader.node_id()].contains(&fleet.nodes[*number].id))
+            .expect("a third");
+        fleet.kill(near).await;
+        // The command can outlast the timeout of its caller.
+        let _ = leader.submit(create("stop", 1_000_000)).await;
+        for _ in 0..70 {
+            sleep(SECOND).await;
+            let age_ms = leader.status().millis_since_quorum_ack;
+            assert!(age_ms.is_some_and(|age| age < 2_000), "seed {seed}: last confirmed {age_ms:?} ms ago");
+        }
+        assert!(leader.watch().borrow().catalog.clusters.contains_key("stop"), "seed {seed}");
+        assert_eq!(leader.status().term, term);
+    }
+}

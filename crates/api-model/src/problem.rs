@@ -82,6 +82,7 @@ kinds! {
     RepartitionPurged = "REPARTITION_PURGED",
     PurgesNotFollowed = "PURGES_NOT_FOLLOWED",
     RecoveryRecordNotWritten = "RECOVERY_RECORD_NOT_WRITTEN",
+    NodeUnfit = "NODE_UNFIT",
     NotChecked = "NOT_CHECKED",
     LossNotChecked = "LOSS_NOT_CHECKED",
     TopicsHidden = "TOPICS_HIDDEN",

@@ -54,6 +54,9 @@ pub struct StatusResponse {
     /// The slow nodes with their descriptions. Only the coordinator sends any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub slow_nodes: Vec<(NodeId, String)>,
+    /// What is wrong with this node, and with the voters if it is the Raft leader. Each text follows the node's name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unfit_nodes: Vec<(NodeId, String)>,
 }
 
 /// The serializable form of [`peers::tls::Trust`].
@@ -165,6 +168,7 @@ pub struct FleetSnapshot {
     pub starting: BTreeSet<NodeId>,
     /// The nodes that the coordinator has found slow, with their descriptions.
     pub slow_nodes: BTreeMap<NodeId, String>,
+    pub unfit_nodes: BTreeSet<(NodeId, String)>,
     /// The pairs of running nodes that cannot reach each other.
     pub failed_paths: BTreeSet<(NodeId, NodeId)>,
     /// The mirrors whose source topic this node has just failed to read. Their owners may not know that yet.
@@ -300,6 +304,7 @@ impl FleetSnapshot {
         self.relays.extend(response.relays.map(|relays| (node, relays)));
         self.measures.extend(response.measures.map(|measures| (node, measures)));
         self.slow_nodes.extend(response.slow_nodes);
+        self.unfit_nodes.extend(response.unfit_nodes);
         self.starting.extend(response.is_starting.then_some(node));
     }
 

@@ -57,6 +57,11 @@ impl Poller {
             self.pause();
             self.poll(work)?;
         }
+        if self.is_in_outage {
+            let message = "the wait has ended while no node responded, so the outcome is unknown";
+            return Err(Failure::new(message)
+                .hint("check that a node runs, and repeat the command to follow the work"));
+        }
         Ok(())
     }
 

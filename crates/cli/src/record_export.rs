@@ -1,9 +1,9 @@
 //! Exports the records that are about to be deleted. Every file is on disk before a function returns, no
 //! file is overwritten, and only the user can read the files.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use api_model::{DivergentPartition, RecordRow, TopicDeletion};
@@ -34,19 +34,27 @@ pub struct RecordExport<'a> {
 }
 
 impl RecordExport<'_> {
-    /// Writes all topics to one new file, and returns the number of records.
+    /// Writes all topics to one new file, which gets its name once it is complete. Returns the number of records.
     pub fn write_file(
         &self,
         topics: &[(String, Vec<DivergentPartition>)],
         path: &Path,
     ) -> Result<u64, Failure> {
         let failed = write_failure(path);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
+        // An existing file must refuse the export before its work.
+        if path.symlink_metadata().is_ok() {
+            return Err(failed(rustix::io::Errno::EXIST.into()));
+        }
+        let absolute = std::path::absolute(path).map_err(failed)?;
+        let directory = absolute.parent().unwrap_or(&absolute);
+        let file = NamedTempFile::with_suffix_in(".partial", directory).map_err(failed)?;
         let mut records = 0;
         for (topic, partitions) in topics {
-            records += self.write_topic(topic, partitions, &file, path)?;
+            records += self.write_topic(topic, partitions, file.as_file(), path)?;
         }
-        file.sync_all().map_err(failed)?;
+        file.as_file().sync_all().map_err(failed)?;
+        file.persist_noclobber(path).map_err(|refused| failed(refused.error))?;
+        sync(directory).map_err(failed)?;
         Ok(records)
     }
 

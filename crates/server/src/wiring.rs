@@ -12,11 +12,13 @@ use operations::status::StatusCollector;
 use peers::dial::Listen;
 use peers::{DeferredTransport, HandshakeError, Transport, transport};
 use runtime::critical::CriticalTasks;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::peering::join_handler::JoinHandler;
 use crate::peering::services::Services;
+use crate::watchdog;
 
 /// These four limits add up to less than the 10 s within which a stopping node must exit.
 const ENGINE_STOP_MAX: Duration = Duration::from_secs(6);
@@ -48,12 +50,19 @@ pub struct Wiring {
     pub dial: Option<Arc<dyn kafka::client::Dial>>,
     /// The node's own critical tasks, such as the API's listener. [`Wiring::stopped`] returns when one of them panics.
     pub critical: CriticalTasks,
+    /// The start of this process, which tells it from a clone of its node.
+    started_at_ms: i64,
     transport_tasks: Arc<OnceLock<CriticalTasks>>,
     engine: Arc<OnceLock<Engine>>,
 }
 
 impl Wiring {
-    pub fn new(consensus: Consensus, peers: DeferredTransport, fleet: StatusCollector) -> Self {
+    pub fn new(
+        consensus: Consensus,
+        peers: DeferredTransport,
+        fleet: StatusCollector,
+        started_at_ms: i64,
+    ) -> Self {
         Self {
             consensus,
             peers,
@@ -61,6 +70,7 @@ impl Wiring {
             secrets: SecretStore::default(),
             dial: None,
             critical: CriticalTasks::default(),
+            started_at_ms,
             transport_tasks: Arc::default(),
             engine: Arc::default(),
         }
@@ -96,7 +106,7 @@ impl Wiring {
     /// # Errors
     /// Fails if the start cannot be recorded.
     pub async fn record_start(&self, description: &NodeDescription) -> anyhow::Result<()> {
-        engine::record_start(&self.consensus, description).await.map_err(|error| {
+        engine::record_start(&self.consensus, description, self.started_at_ms).await.map_err(|error| {
             let reason = self.consensus.status().stopped.unwrap_or_else(|| error.to_string());
             anyhow::anyhow!("cannot record this node's start in the catalog: {reason}")
         })
@@ -183,11 +193,36 @@ impl Wiring {
         self.critical.spawn("FleetMember", engine.member().clone().run())
     }
 
-    /// Returns the reason when the node must exit, because a critical task has panicked or consensus has
+    /// Spawns the watchdog on the current runtime, and its pulse on the data plane's. Both end with their runtimes.
+    pub fn spawn_watchdog(&self, engine: &Engine, data: &Handle) {
+        let registry = engine.status_registry().clone();
+        self.critical.spawn("Watchdog", watchdog::run(self.consensus.clone(), registry.clone()));
+        data.spawn(async move { registry.fitness.data_plane.keep().await });
+    }
+
+    fn clone_failure(&self) -> Option<String> {
+        let (me, applied) = (self.consensus.node_id(), self.consensus.watch().borrow().clone());
+        let node = applied
+            .catalog
+            .nodes
+            .get(&me)
+            .filter(|_| applied.catalog.has_later_process(me, self.started_at_ms))?;
+        Some(format!(
+            "node '{}' runs twice: a later process at {} has started from a copy of its data directory. Keep only one of \
+             them, and let the other machine join as a new node with an empty data directory",
+            node.name,
+            node.address.as_deref().unwrap_or("another address")
+        ))
+    }
+
+    /// Returns the reason when the node must exit, because it runs twice, a critical task has panicked or consensus has
     /// stopped. Without consensus the node learns of no changes, and would keep appending to partitions that
     /// other nodes have taken over.
     pub async fn stopped(&self) -> String {
-        until_some(|| self.consensus.status().stopped.or_else(|| self.task_failure())).await
+        until_some(|| {
+            self.consensus.status().stopped.or_else(|| self.task_failure()).or_else(|| self.clone_failure())
+        })
+        .await
     }
 
     /// Returns the reason when a critical task outside consensus has panicked.
@@ -206,8 +241,12 @@ impl Wiring {
     /// Each step has a time limit. Cutting a step short is safe, because the result is the same as after a
     /// crash.
     pub async fn shut_down(&self, stop: &watch::Sender<bool>, servers: Vec<JoinHandle<()>>) {
+        // The node's partitions belong to its later process, which must not hand them over.
         if let Some(engine) = self.engine.get()
-            && !engine.leave(ENGINE_STOP_MAX).await
+            && !match self.clone_failure() {
+                Some(_) => engine.stop(ENGINE_STOP_MAX).await,
+                None => engine.leave(ENGINE_STOP_MAX).await,
+            }
         {
             tracing::info!(
                 "the data plane did not hand over and stop within {ENGINE_STOP_MAX:?}; continuing the \

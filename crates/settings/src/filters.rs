@@ -21,6 +21,8 @@ pub const EVERY_SUBJECT: &str =
 pub const FILTERS_MAX: usize = 1_000;
 /// The maximum number of REGEX filters among them.
 pub const REGEX_FILTERS_MAX: usize = 100;
+/// The maximum length of a new regular expression. Its compiled size does not limit the time that its parser takes.
+const REGEX_BYTES_MAX: usize = 4_096;
 
 /// A list of filters. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,6 +70,21 @@ enum PatternType {
 pub(crate) enum FilterType {
     Include,
     Exclude,
+}
+
+/// Refuses an expression that is too long, before anything compiles it. A stored one stays valid.
+pub(crate) fn check_lengths(json: &str) -> Result<(), String> {
+    let lists: std::collections::BTreeMap<String, Vec<Filter>> =
+        serde_json::from_str(json).unwrap_or_default();
+    let mut filters = lists.values().flatten().zip(1usize..);
+    match filters.find(|(filter, _)| filter.is_regex() && filter.name.len() > REGEX_BYTES_MAX) {
+        Some((filter, number)) => Err(format!(
+            "the regular expression of filter {number} has {} bytes, and the limit is {REGEX_BYTES_MAX}; split it into \
+             several filters",
+            filter.name.len()
+        )),
+        None => Ok(()),
+    }
 }
 
 impl Filters {

@@ -74,7 +74,7 @@ impl Run {
     pub fn run(self) -> Result<(), Failure> {
         let (settings, warnings) = self.settings(&|name| std::env::var(name).ok())?;
         output::warn(&warnings);
-        telemetry::start_log(self.log_format, &self.log)?;
+        let _log = telemetry::start_log(self.log_format, &self.log)?;
         raise_file_limit(u64::from(self.max_connections));
         let runtime =
             tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(THREADS).build();

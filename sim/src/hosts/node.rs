@@ -173,7 +173,7 @@ impl NodeHost {
         let (stop, stops) = watch::channel(false);
         let api = node_api::api_state(&consensus, &fleet, dial.clone(), &self.clock, &self.rng);
         let router = server::api::router(api, AccessControl::open(), Exporter::gauges_only());
-        let wiring = Wiring::new(consensus, peers, fleet);
+        let wiring = Wiring::new(consensus, peers, fleet, self.clocks().wall.now_ms());
         let server = wiring.critical.spawn("ApiListener", server::api::serve(http, router, stops));
         let started = async {
             let (transport, engine) = self.start(&wiring, dial, listener).await?;
@@ -181,6 +181,7 @@ impl NodeHost {
             let registry = Some(engine.status_registry().clone());
             self.set_view(Some(NodeHandle { registry, ..view }));
             let member = wiring.spawn_member(&engine);
+            wiring.spawn_watchdog(&engine, &tokio::runtime::Handle::current());
             Ok::<_, anyhow::Error>((transport, member))
         };
         let running = tokio::select! {

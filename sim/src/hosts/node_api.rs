@@ -64,7 +64,7 @@ pub fn api_state(
     let (clock, rng) = (clock.clone(), rng.clone());
     Api {
         consensus: consensus.clone(),
-        clients: LinkClients::new(dial),
+        clients: LinkClients::of_node(dial, Arc::new(consensus.clone())),
         planner: Arc::default(),
         fleet: fleet.clone(),
         clock: WallClock::new(move || clock.wall_ms()),

@@ -64,6 +64,10 @@ impl HeartbeatSender {
             while let Some(done) = in_flight.try_join_next() {
                 has_failed |= !done.unwrap_or(false);
             }
+            // The fleet takes over the partitions of a node that sends no heartbeats.
+            if self.status_registry.fitness.data_plane.is_stuck() {
+                continue;
+            }
             let status = self.port.status();
             let leader = status.leader.map(|leader| (leader, status.term));
             if has_failed || leader != last_leader {

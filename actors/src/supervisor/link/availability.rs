@@ -160,7 +160,7 @@ fn is_another_cluster(error: &Error) -> bool {
 }
 
 /// Returns true for errors that occur only when a new connection is opened.
-fn is_login_error(error: &Error) -> bool {
+pub(super) fn is_login_error(error: &Error) -> bool {
     matches!(error, Error::Authentication { .. } | Error::Config(_) | Error::Tls { .. })
 }
 

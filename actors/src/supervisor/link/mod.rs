@@ -6,6 +6,7 @@ mod added_partitions;
 pub(crate) mod availability;
 mod availability_check;
 pub(crate) mod idle_check;
+mod login_check;
 mod metadata;
 mod ownership;
 mod partitions;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, NodeId};
+use data_path::clusters::known_stamps::KnownStamps;
 use data_path::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use data_path::clusters::ownership::LinkDials;
 use data_path::config::link::LinkSettings;
@@ -90,6 +92,7 @@ pub struct NodeContext {
     pub credit: NodeMemory,
     pub governors: Arc<Governors>,
     pub reports: StopReports,
+    pub stamps: KnownStamps,
     /// The time at which this process started its engine.
     pub started_at: Instant,
 }
@@ -185,8 +188,13 @@ impl Actor for LinkSupervisor {
     ) -> Result<LinkSupervisorState, ActorProcessingErr> {
         let LinkArguments { link, source, destination, mut node_context, locks, leaving, in_doubt } =
             arguments;
-        let dials =
-            LinkDials::new(&link, &destination, node_context.dial.clone(), node_context.lease.clock());
+        let dials = LinkDials::new(
+            &link,
+            &destination,
+            node_context.dial.clone(),
+            node_context.lease.clock(),
+            node_context.stamps.clone(),
+        );
         // No task of the link gets a dialer that bypasses the ownership.
         node_context.dial = dials.destination;
         let client = |config: ClientConfig, cluster_id: &Arc<str>| {

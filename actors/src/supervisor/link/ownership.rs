@@ -1,9 +1,10 @@
-//! Renews a link's ownership before it expires, and records a takeover in the catalog (ADR 31).
+//! Renews a link's ownership before it expires, and records a takeover or a stale state in the catalog (ADR 31).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::Action;
+use catalog::ownership::Outdated;
 use data_path::clusters::ownership::{Ownership, RENEW_AFTER};
 use data_path::status::problem::{Problem, ProblemKind};
 pub(super) use data_path::status::registry::OWNERSHIP_TASK as TASK;
@@ -35,20 +36,40 @@ pub(super) async fn run(context: LinkContext, ownership: Arc<Ownership>) {
             return std::future::pending().await;
         }
         let is_reachable = context.clusters.metadata().destination_error.is_none();
-        match &readings.error {
-            Some(error) if is_reachable && !ownership.is_held() => {
+        let doubt = readings.doubt.filter(|_| !ownership.is_held());
+        match (&readings.error, doubt) {
+            (_, Some(evidence)) => {
+                let message = format!("this node changes nothing for the link, because {}", evidence.cause());
+                reporter.report(&context, vec![Problem::of_link(ProblemKind::Failed, message)]);
+            }
+            (Some(error), _) if is_reachable && !ownership.is_held() => {
                 reporter.report(&context, vec![unknown_owner(&context.link_name, error)])
             }
             _ => reporter.clear(&context),
         }
+        if let Some(evidence) = doubt {
+            record_outdated(&context, ownership.generation, evidence).await;
+        }
         if ownership.used.notified().now_or_never().is_some() {
             in_use_until = Instant::now() + IN_USE_FOR;
         }
-        if readings.error.is_some() || Instant::now() < in_use_until {
+        if readings.error.is_some() || readings.doubt.is_some() || Instant::now() < in_use_until {
             sleep(RENEW_AFTER / 4).await;
         } else if wait_while_idle(&context, &ownership).await {
             in_use_until = Instant::now() + IN_USE_FOR;
         }
+    }
+}
+
+/// A manager that has been running all along writes a removed record again, so the other nodes wait for it.
+async fn record_outdated(context: &LinkContext, generation: u64, evidence: Outdated) {
+    let manages = context.applied_link().is_some_and(|link| context.manages(&link));
+    if evidence == Outdated::RemovedRecord && !manages {
+        return;
+    }
+    let action = Action::RecordOutdated { link: context.link.clone(), generation, evidence };
+    if let Err(error) = context.catalog.submit(action).await {
+        tracing::debug!(link = %context.link_name, %error, "cannot record yet that the link has moved on");
     }
 }
 

@@ -9,6 +9,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 
 use super::NodeContext;
+use super::login_check::LoginCheck;
 use crate::cuts::{self, CutTask};
 use crate::lifecycle::auto_create::AutoCreate;
 use crate::lifecycle::deleted_topics::DeletedTopics;
@@ -103,6 +104,7 @@ impl LinkContext {
             self.rounds(|_| ListProbe::new(List::Groups)),
             self.rounds(|_| UpstreamWatch),
             self.rounds(|_| OwnResourceWatch::default()),
+            self.rounds(|_| LoginCheck::default()),
         ]
     }
 

@@ -43,6 +43,7 @@ async fn start_supervisor(link: Link, inherited: InDoubtPartitions) -> Supervise
         credit: NodeMemory::new(Default::default()),
         governors: Arc::default(),
         reports: Default::default(),
+        stamps: Default::default(),
         started_at: Instant::now(),
     };
     let link = Arc::new(link);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use catalog::recovery::{EncodedRecord, LinkRecord, RecordError, RecordedMirrors};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Link};
+use catalog::{Action, Catalog, Feature, Link};
 use consensus::Applied;
-use data_path::clusters::recovery_store::{self, StoreError, topic_name};
+use data_path::clusters::recovery_store::{self, LastChange, StoreError, StoreFuture, topic_name};
 use data_path::status::problem::Problem;
 use tokio::time::Instant;
 
@@ -105,7 +105,9 @@ impl RecordWriter {
         link: &Link,
     ) -> Result<(), WriteError> {
         let record = LinkRecord::of(catalog, link, input::is_recorded, &mut self.mirrors);
-        let known = self.stored.take();
+        let has_stamps = catalog.supports(Feature::SafeDefaults);
+        // The first stamp follows the upgrade of the fleet at once.
+        let known = self.stored.take().filter(|_| !has_stamps || link.stamps.expects_record);
         let has_changed = known.as_ref().is_some_and(|stored| record.differs_from(&stored.record));
         let encoded = match known {
             Some(stored) if !has_changed && stored.confirmed_at.elapsed() < READ_BACK_INTERVAL => {
@@ -119,9 +121,14 @@ impl RecordWriter {
         self.interval = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MAX);
         // A former manager must not replace a newer record.
         let gate = context.permit(|_, link| link.keeps_record());
-        if has_changed || !is_stored(context, link, bytes).await? {
+        if has_changed
+            || !is_stored(context, link, bytes).await?
+            || (has_stamps && !is_stamped(context, link).await?)
+        {
             let clusters = &context.clusters;
-            recovery_store::write(clusters.destination(), link, bytes, clusters.now_ms(), Some(gate)).await?;
+            let stamp = has_stamps.then(|| commit_stamp(context, link));
+            recovery_store::write(clusters.destination(), link, bytes, clusters.now_ms(), Some(gate), stamp)
+                .await?;
             // A login that may write the record but not read it could not recover the link.
             if !has_changed && !is_stored(context, link, bytes).await? {
                 return Err(StoreError::Unavailable("the record was replaced at once".into()).into());
@@ -167,6 +174,23 @@ async fn is_stored(context: &LinkContext, link: &Link, bytes: &[u8]) -> Result<b
         Ok(None) | Err(StoreError::Missing | StoreError::Damaged(_)) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Returns false if a manager has ended between a record and its stamp.
+async fn is_stamped(context: &LinkContext, link: &Link) -> Result<bool, StoreError> {
+    let last = LastChange::Stamped { generation: link.ownership.generation, stamp_ms: link.stamps.last_ms };
+    Ok(link.stamps.expects_record
+        && recovery_store::standing(context.clusters.destination(), &link.id).await?.last_change == last)
+}
+
+fn commit_stamp<'a>(context: &'a LinkContext, link: &'a Link) -> StoreFuture<'a, i64> {
+    Box::pin(async move {
+        let stamp_ms = context.clusters.now_ms().max(link.stamps.last_ms.saturating_add(1));
+        let action =
+            Action::StampRecord { link: link.id.clone(), generation: link.ownership.generation, stamp_ms };
+        let committed = context.catalog.submit(action).await;
+        committed.map(|_| stamp_ms).map_err(|error| StoreError::Unavailable(error.to_string()))
+    })
 }
 
 /// Sets or clears the link's risk, and returns true if the catalog has the result.

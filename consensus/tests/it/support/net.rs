@@ -10,7 +10,7 @@ use catalog::NodeId;
 use consensus::Consensus;
 use peers::{Call, CallError, CallFuture, Service};
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::rng::SeededRng;
 
@@ -26,6 +26,8 @@ struct State {
     /// The number of calls that each node has made.
     calls: BTreeMap<NodeId, u64>,
     bytes_max: usize,
+    /// The node behind a narrow line, and the time until which that line carries earlier messages to it.
+    narrow: Option<(NodeId, Instant)>,
 }
 
 impl Net {
@@ -38,6 +40,7 @@ impl Net {
             loss_percent: 0,
             calls: BTreeMap::new(),
             bytes_max: 0,
+            narrow: None,
         })))
     }
 
@@ -80,6 +83,23 @@ impl Net {
         self.state().latency_max = latency;
     }
 
+    /// Puts the node behind a line of 1 Mbit/s with a round trip of 300 ms. An abandoned request still takes its time.
+    pub fn narrow(&self, node: NodeId) {
+        self.state().narrow = Some((node, Instant::now()));
+    }
+
+    /// Returns the time at which a message has crossed the narrow line, if it must.
+    fn crossing(&self, from: NodeId, to: NodeId, bytes: usize) -> Option<Instant> {
+        let mut state = self.state();
+        let (node, busy_until) = state.narrow.as_mut().filter(|(node, _)| [from, to].contains(node))?;
+        let mut sent_at = Instant::now();
+        if *node == to {
+            sent_at = sent_at.max(*busy_until) + Duration::from_micros(8 * bytes as u64);
+            *busy_until = sent_at;
+        }
+        Some(sent_at + Duration::from_millis(150))
+    }
+
     pub fn bytes_max(&self) -> usize {
         self.state().bytes_max
     }
@@ -110,6 +130,9 @@ impl Net {
         }
         let Some(latency) = self.message(from, to) else { return never.await };
         sleep(latency).await;
+        if let Some(arrival) = self.crossing(from, to, request.len()) {
+            sleep_until(arrival).await;
+        }
         let server = self.state().nodes.get(&to).cloned();
         let Some((server, runtime)) = server else {
             let (address, why) = ("memory".to_owned(), "down".to_owned());
@@ -120,6 +143,9 @@ impl Net {
         let Ok(answer) = served.await else { return never.await };
         let Some(latency) = self.message(to, from) else { return never.await };
         sleep(latency).await;
+        if let Some(arrival) = self.crossing(to, from, answer.len()) {
+            sleep_until(arrival).await;
+        }
         Ok(answer)
     }
 }

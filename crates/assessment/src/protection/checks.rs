@@ -8,7 +8,7 @@ use catalog::{MirrorTopic, risks::Names};
 
 use super::finding::{Concern, Finding};
 use super::{
-    Facts, access, applications, cut, delay, deleted_topics, link, mirror, schemas, standbys, tasks,
+    Facts, access, applications, cut, delay, deleted_topics, fleet, link, mirror, schemas, standbys, tasks,
     transactions, unfinished,
 };
 
@@ -83,6 +83,8 @@ const CHECKS: &[Check] = &[
     Check::Link(Span::Mirroring, |facts| all(link::sync_off(facts.link))),
     Check::Link(Span::Mirroring, |facts| all(applications::offsets_age(facts).1)),
     Check::Link(Span::Mirroring, |facts| all(link::not_checked(facts))),
+    Check::Link(Span::Mirroring, fleet::unfit_nodes),
+    Check::Link(Span::Mirroring, |facts| all(fleet::without_record(facts.link))),
     Check::Running(mirror::of_running),
     Check::Running(|facts, mirror| all(mirror::single_replica(facts.link, mirror))),
     Check::Running(|facts, mirror| all(delay::of_running(facts.link, mirror))),

@@ -7,6 +7,7 @@
 //! - `aspects` says what the nodes have checked. Nothing is PROTECTED without that.
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link`, `tasks`, `access`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
+//! - `fleet` finds the nodes that could keep a failover from running.
 //! - `upstream` adds the links that fill the source topics.
 //! - `standbys` compares the link with the other links of its origin.
 //! - `unfinished` describes what a stop still owes its topic.
@@ -23,6 +24,7 @@ mod cut;
 pub mod delay;
 mod deleted_topics;
 mod finding;
+mod fleet;
 mod link;
 mod loss;
 mod mirror;
@@ -112,8 +114,10 @@ fn hides_loss(findings: &[Finding]) -> bool {
 
 impl Assessment {
     /// Everything else that this fleet knows of the link is out of date, and its advice would be wrong.
-    fn of_taken_link() -> Self {
-        let finding = Finding::new(ProblemKind::LinkTaken, "another fleet has recovered the link");
+    fn of_taken_link(link: &Link) -> Self {
+        let cause =
+            link.stamps.outdated.map_or("another fleet has recovered the link", |outdated| outdated.cause());
+        let finding = Finding::new(ProblemKind::LinkTaken, cause);
         let aspects = Some(aspects::all_unknown(&finding.detail));
         let loss = Loss { ms: None, ..Loss::NONE };
         Self { aspects, ..Self::of_topic(loss, vec![finding], Scope::Forecast(StopKind::FailOver)) }

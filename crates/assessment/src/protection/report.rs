@@ -128,7 +128,7 @@ impl<'a> Report<'a> {
     /// Compares one running mirror with its own source. The findings do not name the mirror's topic.
     pub(super) fn of_running(&self, mirror: &MirrorTopic, lands: bool) -> Assessment {
         if self.facts.link.is_taken() {
-            return Assessment::of_taken_link();
+            return Assessment::of_taken_link(self.facts.link);
         }
         // A notice about the whole link changes no level, and every row would repeat it.
         let inherited = self
@@ -166,7 +166,7 @@ impl<'a> Report<'a> {
     pub(super) fn of_mirrors(&self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
         let facts @ Facts { catalog, link, .. } = self.facts;
         if link.is_taken() {
-            return Assessment::of_taken_link();
+            return Assessment::of_taken_link(self.facts.link);
         }
         let is_failover = kind == StopKind::FailOver;
         let lands = is_failover && lands_on_cut(link, mirrors.iter().map(|mirror| &*mirror.name));

@@ -240,7 +240,7 @@ impl Catalog {
             Action::AdmitNode { node, description, .. } if !self.nodes.contains_key(node) => {
                 Some((description.name.clone(), NodeChange::Joined))
             }
-            Action::RecordStart { description, .. } => {
+            Action::RecordStart { description, .. } | Action::RecordProcess { description, .. } => {
                 Some((description.name.clone(), NodeChange::Started { version: description.version.clone() }))
             }
             Action::SetNodeState { node: id, state } => node(
@@ -286,9 +286,9 @@ impl Catalog {
                 let manager = self.mirror(mirror).and_then(|mirror| mirror.manager_assignment());
                 Initiator::Node(manager.and_then(|manager| self.node_name(manager.node)))
             }
-            Action::RecordStart { description, .. } | Action::AdmitNode { description, .. } => {
-                Initiator::Node(Some(description.name.clone()))
-            }
+            Action::RecordStart { description, .. }
+            | Action::RecordProcess { description, .. }
+            | Action::AdmitNode { description, .. } => Initiator::Node(Some(description.name.clone())),
             Action::SetNodeState { node, state: NodeState::Stopping } | Action::ReportLink { node, .. } => {
                 Initiator::Node(self.node_name(*node))
             }

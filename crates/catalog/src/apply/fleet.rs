@@ -16,6 +16,9 @@ pub const JOIN_TOKENS_MAX: usize = 100;
 /// then, such a node no longer has a valid certificate.
 pub const REMOVED_MAX: usize = 10_000;
 
+/// A clone can repeat its command while the node is restarted this many times.
+const PROCESSES_KEPT: usize = 8;
+
 /// The command level of a node that does not report one.
 const FIRST_LEVEL: u32 = 1;
 
@@ -38,6 +41,29 @@ impl Catalog {
         self.check_level(&description)?;
         self.register_start(id, description);
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn record_process(
+        &mut self,
+        id: NodeId,
+        description: NodeDescription,
+        started_at_ms: i64,
+    ) -> ApplyResult {
+        if self.processes.get(&id).is_some_and(|known| known.contains(&started_at_ms)) {
+            return Ok(Outcome::Unchanged);
+        }
+        self.record_start(id, description)?;
+        let known = self.processes.entry(id).or_default();
+        known.push(started_at_ms);
+        known.drain(..known.len().saturating_sub(PROCESSES_KEPT));
+        Ok(Outcome::Done)
+    }
+
+    /// Returns true if a later process of the node has recorded its start after this one. The late command of a process
+    /// that has ended before does not count.
+    pub fn has_later_process(&self, id: NodeId, started_at_ms: i64) -> bool {
+        let recorded = self.processes.get(&id).into_iter().flatten();
+        recorded.skip_while(|start| **start != started_at_ms).any(|start| *start > started_at_ms)
     }
 
     /// Checks that the node is a member and that its name is unique. Only the first node of a fleet may start
@@ -166,6 +192,7 @@ impl Catalog {
             return Err(CommandError::InUse { what: "node".into(), name: name.to_string(), by });
         }
         self.change_members(|nodes| drop(nodes.remove(&id)));
+        self.processes.remove(&id);
         self.remove_writer(id, &name, lost);
         Arc::make_mut(&mut self.relays).set_address(id, None);
         self.cancel_hand_overs(|_, to| to == id);

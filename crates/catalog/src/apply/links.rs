@@ -120,6 +120,9 @@ impl Catalog {
         link.prepare_first_copies(&configs);
         link.prepare_cuts(&configs, at_ms);
         let outcomes = [replace(&mut link.configs, configs), replace(&mut link.defaulted, defaulted)];
+        if !link.keeps_record() {
+            (link.stamps.expects_record, link.stamps.outdated) = (false, None);
+        }
         if !link.starts_at_latest() {
             link.latest_topics = None;
         }

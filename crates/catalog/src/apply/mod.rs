@@ -261,6 +261,9 @@ impl Catalog {
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
             Action::CreateFleet { fleet, authority } => self.create_fleet(fleet, authority),
             Action::RecordStart { node, description } => self.record_start(node, description),
+            Action::RecordProcess { node, description, started_at_ms } => {
+                self.record_process(node, description, started_at_ms)
+            }
             Action::AdmitNode { node, description, token } => {
                 self.admit_node(node, description, token, at_ms)
             }
@@ -282,6 +285,12 @@ impl Catalog {
             Action::RecordOwnResources { link, changes } => self.record_own_resources(&link, changes),
             Action::RecordOwnReaders { link, changes } => self.record_own_readers(&link, changes),
             Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
+            Action::StampRecord { link, generation, stamp_ms } => {
+                self.stamp_record(&link, generation, stamp_ms)
+            }
+            Action::RecordOutdated { link, generation, evidence } => {
+                self.record_outdated(&link, generation, evidence)
+            }
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),
             Action::PromoteMirror { mirror } => self.promote(&mirror, at_ms),

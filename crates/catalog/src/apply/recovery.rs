@@ -23,13 +23,18 @@ impl Catalog {
     ) -> ApplyResult {
         let record = LinkRecord::decode(record)
             .map_err(|error| CommandError::Invalid { field: "record".into(), message: error.to_string() })?;
-        if self.links.get(&record.link.id).is_some_and(|known| follows_directly(ownership, known.ownership)) {
+        let known = self.links.get(&record.link.id);
+        let is_outdated = known.is_some_and(|known| known.stamps.outdated.is_some());
+        if !is_outdated && known.is_some_and(|known| follows_directly(ownership, known.ownership)) {
             // Two requests to this fleet have overlapped. No other fleet had the link in between, so its state stays.
             self.link_mut(&record.link.id)?.ownership = ownership;
             return Ok(Outcome::Done);
         }
         // Work on a copy, so that no failover can find a part of the link. The clone copies only pointers.
         let mut changed = self.clone();
+        if is_outdated {
+            changed.delete_link(&record.link.id)?;
+        }
         let source = record.source().map(|source| changed.register_source(source, cause)).transpose()?;
         let link = Link { name: name.name, destination: name.destination, source, ownership, ..record.link };
         changed.check_destination_of(&link)?;

@@ -1,11 +1,11 @@
-//! Gives up a link that another fleet has taken (ADR 31).
+//! Gives up a link that another fleet has taken, or that has moved on since a backup (ADR 31).
 
 use std::sync::Arc;
 
 use super::{ApplyResult, replace};
 use crate::command::{Action, CommandError, Outcome};
 use crate::model::{Catalog, Link, LinkId};
-use crate::ownership::Takeover;
+use crate::ownership::{Outdated, RecordStamps, Takeover};
 
 impl Catalog {
     pub(super) fn record_takeover(&mut self, id: &LinkId, takeover: Takeover) -> ApplyResult {
@@ -17,9 +17,41 @@ impl Catalog {
         Ok(replace(&mut link.ownership.taken, Some(takeover)))
     }
 
+    pub(super) fn stamp_record(&mut self, id: &LinkId, generation: u64, stamp_ms: i64) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        if link.is_taken() || link.ownership.generation != generation || !link.keeps_record() {
+            return Err(CommandError::Stale(format!("link '{}'", link.name)));
+        }
+        let last_ms = link.stamps.last_ms.max(stamp_ms);
+        Ok(replace(&mut link.stamps, RecordStamps { last_ms, expects_record: true, outdated: None }))
+    }
+
+    /// A node that only lags behind its fleet sees the same evidence, so the verdict is made in the order of the log.
+    pub(super) fn record_outdated(
+        &mut self,
+        id: &LinkId,
+        generation: u64,
+        evidence: Outdated,
+    ) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        let is_current = !link.is_taken() && link.ownership.generation == generation && link.keeps_record();
+        if !is_current || !link.stamps.is_contradicted_by(evidence) {
+            return Ok(Outcome::Unchanged);
+        }
+        Ok(replace(&mut link.stamps.outdated, Some(evidence)))
+    }
+
     /// Refuses a request for a taken link, because no node would carry it out.
     pub(super) fn check_link_is_owned(&self, action: &Action) -> Result<(), CommandError> {
         let id = match action {
+            Action::AlterLinkConfigs { link, configs, .. }
+                if self.links.get(link).is_some_and(|link| {
+                    link.stamps.outdated == Some(Outdated::RemovedRecord)
+                        && !link.with_own_configs(configs.clone()).keeps_record()
+                }) =>
+            {
+                return Ok(());
+            }
             Action::AlterLinkConfigs { link, .. }
             | Action::SetOwnKeys { link, .. }
             | Action::RequestOperation { link, .. }

@@ -731,6 +731,24 @@ pub enum Action {
         mirror: MirrorKey,
         step: crate::single_replica::ReplicaStep,
     },
+    /// Announces the [stamp](crate::ownership::RecordStamps) that follows the link's next recovery record.
+    StampRecord {
+        link: LinkId,
+        generation: u64,
+        stamp_ms: i64,
+    },
+    /// Gives the link up, unless the commands up to this one explain the evidence.
+    RecordOutdated {
+        link: LinkId,
+        generation: u64,
+        evidence: crate::ownership::Outdated,
+    },
+    /// Works like `RecordStart`, but a repeat changes nothing.
+    RecordProcess {
+        node: NodeId,
+        description: NodeDescription,
+        started_at_ms: i64,
+    },
 }
 
 impl Action {

@@ -39,6 +39,9 @@ impl Action {
             | Self::AdvanceRescue { .. }
             | Self::RecordTransactions { .. }
             | Self::AdvanceSingleReplica { .. }
+            | Self::StampRecord { .. }
+            | Self::RecordOutdated { .. }
+            | Self::RecordProcess { .. }
             | Self::AdvanceCuts {
                 step: CutStep::Enlist(_) | CutStep::Admit(_) | CutStep::Unchecked(_) | CutStep::Join(_),
                 ..

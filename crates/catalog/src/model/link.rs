@@ -68,6 +68,7 @@ pub struct Link {
     pub awaited_topics: crate::link_operation::AwaitedTopics,
     pub transactions: crate::transactions::LinkTransactions,
     pub single_replicas: crate::single_replica::SingleReplicas,
+    pub stamps: crate::ownership::RecordStamps,
 }
 
 impl Link {

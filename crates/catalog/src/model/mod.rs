@@ -142,6 +142,8 @@ pub struct Catalog {
     pub write_blocks: crate::write_blocks::WriteBlocks,
     pub unfinished: BTreeMap<LinkId, Arc<crate::unfinished::UnfinishedStops>>,
     pub read_only: crate::read_only::ReadOnlyDenies,
+    /// The start times of each member's latest processes, in the order in which they were recorded.
+    pub processes: BTreeMap<NodeId, Vec<i64>>,
 }
 
 impl Catalog {

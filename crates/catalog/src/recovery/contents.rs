@@ -64,6 +64,7 @@ impl LinkRecord {
             },
             manager: Default::default(),
             ownership: Default::default(),
+            stamps: Default::default(),
             homes: of_homes(catalog, link),
             // These times order removals. A new fleet begins the waits again.
             abandoned_offsets: Default::default(),

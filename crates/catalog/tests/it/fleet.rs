@@ -545,3 +545,16 @@ fn a_fleet_of_one_learns_of_its_own_upgrade() {
     assert_eq!(catalog.level(), LEVEL);
     assert_eq!(catalog.may_propose(&issue("t")), Ok(()));
 }
+
+#[test]
+fn a_process_starts_once_and_only_a_later_one_replaces_it() {
+    let mut catalog = Catalog::default();
+    let mut start = |started_at_ms| {
+        let action = Action::RecordProcess { node: TWO, description: description("n2"), started_at_ms };
+        catalog.apply(catalog::Command { at_ms: 0, action }).expect("accepted");
+        (catalog.nodes[&TWO].starts, catalog.has_later_process(TWO, 20))
+    };
+    // The second is a repeat, and the third is the late command of a process that has crashed.
+    let found = [20, 20, 10, 30, 20].map(&mut start);
+    assert_eq!(found, [(1, false), (1, false), (2, false), (3, true), (3, true)]);
+}

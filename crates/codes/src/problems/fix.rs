@@ -21,6 +21,9 @@ pub fn fix_of_move(other: &str) -> String {
 
 /// `topic` is the problem's topic, if it concerns exactly one.
 pub fn fix(kind: ProblemKind, circumstances: Circumstances, link: &Link, topic: Option<&str>) -> String {
+    if let Some(outdated) = link.stamps.outdated.filter(|_| kind == ProblemKind::LinkTaken) {
+        return format!("This fleet changes nothing for the link; {}.", outdated.advice(link));
+    }
     let is_reversing = link.running_operation().is_some_and(|operation| operation.back.is_some());
     let fix = match kind {
         ProblemKind::Stopped if is_reversing => {

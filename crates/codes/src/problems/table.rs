@@ -51,7 +51,7 @@ table! {
         "Nothing is mirrored or checked.",
         "Run 'lockstep doctor --link LINK' for the cause.";
     LinkTaken(Error, HidesLoss) in NotChecked:
-        "Another fleet has recovered the link.",
+        "Another fleet has recovered the link, or this fleet was restored to a state from before the link's last change.",
         "This fleet changes nothing for the link, and shows the mirrors as it last knew them.",
         "Use the other fleet. Run 'lockstep link delete LINK' in this one, which leaves both clusters as they are.";
     TopicNotMirrored(Error, HidesLoss) in TopicNotMirrored:
@@ -311,6 +311,10 @@ table! {
         "If all nodes are lost, a new node finds no record of the link, or an outdated or incomplete one.",
         "Remove the cause that the message names, for the topics with the prefix __lockstep-recovery-. To do \
          without the record, run 'lockstep link update LINK --config recovery.record.enable=false'.";
+    NodeUnfit(Error, None) in SyncError:
+        "A node is stuck or lacks disk space or file descriptors, or a voter is far behind the Raft leader.",
+        "A failover can hang, or end that node.",
+        "Remove the cause that the message names, or replace the node.";
     NotChecked(Warning, Incomplete) in NotChecked:
         "Something that the protection depends on could not be checked. A cluster is unavailable, or a task has \
          not run yet.",

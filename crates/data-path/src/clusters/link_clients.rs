@@ -7,8 +7,10 @@ use kafka::client::Dial;
 use kafka::{Client, ClientConfig, ConfigError};
 use parking_lot::Mutex;
 
+use crate::clusters::known_stamps::KnownStamps;
 use crate::clusters::ownership::guarded_destination;
 use crate::config::client::client_configs;
+use crate::support::catalog_port::CatalogPort;
 
 /// Creates the client of each cluster on first use, and then returns the same client. Clones share their clients, and
 /// the connections close with the last clone.
@@ -20,6 +22,7 @@ use crate::config::client::client_configs;
 #[derive(Clone)]
 pub struct LinkClients {
     dial: Arc<dyn Dial>,
+    stamps: KnownStamps,
     created: Arc<Mutex<Vec<(ClientKey, Client)>>>,
 }
 
@@ -33,12 +36,17 @@ struct ClientKey {
 
 impl LinkClients {
     pub fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, created: Arc::default() }
+        Self { dial, stamps: KnownStamps::default(), created: Arc::default() }
+    }
+
+    /// Returns clients that change nothing for a link that has moved on since this catalog's state.
+    pub fn of_node(dial: Arc<dyn Dial>, catalog: Arc<dyn CatalogPort>) -> Self {
+        Self { stamps: KnownStamps::for_requests(catalog), ..Self::new(dial) }
     }
 
     /// Returns a set that shares no connection with this one.
     pub fn separate(&self) -> Self {
-        Self::new(self.dial.clone())
+        Self { created: Arc::default(), ..self.clone() }
     }
 
     /// Returns the dialer, for schema registries and for brokers whose cluster id is not known yet.
@@ -75,7 +83,9 @@ impl LinkClients {
         let (_, config) = client_configs(catalog, link)?;
         let guard = Some((link.id.clone(), link.ownership.generation));
         let key = ClientKey { cluster_id: link.destination_cluster_id.clone(), config, guard };
-        Ok(self.find_or_create(key, |key| guarded_destination(link, key.config.clone(), self.dial())))
+        Ok(self.find_or_create(key, |key| {
+            guarded_destination(link, key.config.clone(), self.dial(), self.stamps.clone())
+        }))
     }
 
     /// Returns the client of a registered cluster.

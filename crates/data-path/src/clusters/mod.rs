@@ -21,6 +21,7 @@ pub mod connect_offsets;
 pub mod gap_sample;
 pub mod high_watermarks;
 pub mod kept_copy;
+pub mod known_stamps;
 pub mod link_clients;
 pub mod link_clusters;
 pub mod log;

@@ -1,12 +1,13 @@
-//! A node's permission to change anything for a link that another fleet could recover (ADR 31).
+//! A node's permission to change anything for a link that another fleet could recover, or that could have moved on
+//! since a backup (ADR 31).
 //!
 //! The permission reaches the link's Kafka clients and registries through their dialer. A change that finds it expired
-//! reads the claims first, so an idle node reads nothing.
+//! reads the claims and the record's stamp first, so an idle node reads nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::ownership::Takeover;
+use catalog::ownership::{Outdated, RecordStamps, Takeover};
 use catalog::{Link, LinkId};
 use futures_util::future::BoxFuture;
 use kafka::auth::dial::GuardedDial;
@@ -17,7 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::clusters::recovery_store::{self, StoreError};
+use crate::clusters::known_stamps::KnownStamps;
+use crate::clusters::recovery_store::{self, Standing, StoreError};
 use crate::config::timeouts::OWNERSHIP;
 use crate::support::clock::Uptime;
 
@@ -36,17 +38,34 @@ pub struct Readings {
     /// The start of the last reading that found no takeover.
     owned_at: Option<Duration>,
     pub taken: Option<Takeover>,
+    /// What the last reading holds against this node's catalog, which may only lag behind its fleet's.
+    pub doubt: Option<Outdated>,
     /// The reason why the last reading has failed.
     pub error: Option<String>,
 }
 
 impl Readings {
-    fn record(&mut self, generation: u64, began_at: Duration, found: Result<Option<Takeover>, StoreError>) {
-        self.error = None;
+    fn record(
+        &mut self,
+        generation: u64,
+        stamps: RecordStamps,
+        began_at: Duration,
+        found: Result<Standing, StoreError>,
+    ) {
+        (self.error, self.doubt) = (None, None);
         match found {
-            Ok(Some(takeover)) if takeover.generation > generation => self.taken = Some(takeover),
+            Ok(Standing { takeover: Some(takeover), .. }) if takeover.generation > generation => {
+                self.taken = Some(takeover)
+            }
+            Ok(Standing { last_change, .. }) => {
+                self.doubt =
+                    last_change.evidence(generation).filter(|evidence| stamps.is_contradicted_by(*evidence));
+                if self.doubt.is_none() {
+                    self.owned_at = Some(began_at);
+                }
+            }
             // A destination that refuses the topic must not stop the link.
-            Ok(_) | Err(StoreError::Refused(_)) => self.owned_at = Some(began_at),
+            Err(StoreError::Refused(_)) => self.owned_at = Some(began_at),
             Err(error) => self.error = Some(error.to_string()),
         }
     }
@@ -62,7 +81,8 @@ impl Readings {
 
 pub struct Ownership {
     link: LinkId,
-    generation: u64,
+    pub generation: u64,
+    stamps: KnownStamps,
     /// This client has its own connections, so that no slow write delays a reading.
     destination: Client,
     clock: Uptime,
@@ -82,7 +102,13 @@ pub struct LinkDials {
 }
 
 impl LinkDials {
-    pub fn new(link: &Link, destination: &ClientConfig, dial: Arc<dyn Dial>, clock: Uptime) -> Self {
+    pub fn new(
+        link: &Link,
+        destination: &ClientConfig,
+        dial: Arc<dyn Dial>,
+        clock: Uptime,
+        stamps: KnownStamps,
+    ) -> Self {
         if !link.keeps_record() {
             return Self { source: dial.clone(), destination: dial, ownership: None };
         }
@@ -91,6 +117,7 @@ impl LinkDials {
         let ownership = Arc::new(Ownership {
             link: link.id.clone(),
             generation: link.ownership.generation,
+            stamps,
             destination: client.with_own_connections(REQUEST_TIMEOUT),
             clock,
             readings: Mutex::new(Readings { taken: link.ownership.taken, ..Readings::default() }),
@@ -123,14 +150,19 @@ impl Ownership {
         if known.taken.is_some() || known.is_younger_than(RENEW_AFTER, self.clock.now()) {
             return;
         }
-        if known.error.is_some() {
+        if known.error.is_some() || known.doubt.is_some() {
             sleep(RETRY_WAIT).await;
         }
-        let began_at = self.clock.now();
-        let found = timeout(OWNERSHIP, recovery_store::last_takeover(&self.destination, &self.link)).await;
+        let (began_at, expects_record) = (self.clock.now(), self.stamps.of(&self.link).expects_record);
+        let found = timeout(OWNERSHIP, recovery_store::standing(&self.destination, &self.link)).await;
         let found =
             found.unwrap_or_else(|_| Err(StoreError::Unavailable("the destination is too slow".into())));
-        self.readings.lock().record(self.generation, began_at, found);
+        // The reading may have missed a record that was first written meanwhile, or may have seen a later stamp.
+        let stamps = RecordStamps { expects_record, ..self.stamps.of(&self.link) };
+        self.readings.lock().record(self.generation, stamps, began_at, found);
+        if self.is_held() {
+            self.stamps.note_ownership(&self.link);
+        }
     }
 
     /// Waits for the permission, and returns a gate that is open while the node has it.
@@ -155,9 +187,14 @@ impl Ownership {
 }
 
 /// Returns the client with which one API request makes its changes at a link's destination.
-pub(super) fn guarded_destination(link: &Link, config: ClientConfig, dial: Arc<dyn Dial>) -> Client {
+pub(super) fn guarded_destination(
+    link: &Link,
+    config: ClientConfig,
+    dial: Arc<dyn Dial>,
+    stamps: KnownStamps,
+) -> Client {
     let created = Instant::now();
-    let dials = LinkDials::new(link, &config, dial, Uptime::new(move || created.elapsed()));
+    let dials = LinkDials::new(link, &config, dial, Uptime::new(move || created.elapsed()), stamps);
     Client::for_cluster(config, dials.destination, link.destination_cluster_id.clone())
 }
 
@@ -188,20 +225,28 @@ impl WriteGuard for SourceGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clusters::recovery_store::LastChange;
 
     const SECOND: Duration = Duration::from_secs(1);
+    const STAMPS: RecordStamps = RecordStamps { last_ms: 50, expects_record: true, outdated: None };
 
-    fn claim(generation: u64) -> Result<Option<Takeover>, StoreError> {
-        Ok(Some(Takeover { generation, at_ms: 0 }))
+    fn claim(generation: u64) -> Result<Standing, StoreError> {
+        Ok(Standing { takeover: Some(Takeover { generation, at_ms: 0 }), last_change: LastChange::Unknown })
+    }
+
+    fn stamp(generation: u64, stamp_ms: i64) -> Result<Standing, StoreError> {
+        Ok(Standing { takeover: None, last_change: LastChange::Stamped { generation, stamp_ms } })
     }
 
     #[test]
     fn ownership_runs_from_the_start_of_the_last_successful_reading() {
-        for found in [Ok(None), claim(1), claim(2), Err(StoreError::Refused("denied".into()))] {
+        for found in
+            [stamp(2, 50), stamp(1, 99), claim(1), claim(2), Err(StoreError::Refused("denied".into()))]
+        {
             let mut readings = Readings::default();
             assert!(!readings.is_owner(Duration::ZERO));
-            readings.record(2, SECOND, found);
-            readings.record(2, 5 * SECOND, Err(StoreError::Unavailable("no leader".into())));
+            readings.record(2, STAMPS, SECOND, found);
+            readings.record(2, STAMPS, 5 * SECOND, Err(StoreError::Unavailable("no leader".into())));
             assert!(readings.is_owner(OWNERSHIP));
             assert!(!readings.is_owner(SECOND + OWNERSHIP));
         }
@@ -210,9 +255,21 @@ mod tests {
     #[test]
     fn a_takeover_ends_the_ownership_at_once_and_for_good() {
         let mut readings = Readings::default();
-        for found in [Ok(None), claim(3), Ok(None)] {
-            readings.record(2, SECOND, found);
+        for found in [claim(2), claim(3), claim(2)] {
+            readings.record(2, STAMPS, SECOND, found);
         }
         assert!(!readings.is_owner(SECOND));
+    }
+
+    #[test]
+    fn a_newer_stamp_grants_nothing_until_the_catalog_has_it() {
+        let mut readings = Readings::default();
+        readings.record(2, STAMPS, SECOND, stamp(2, 51));
+        assert_eq!(
+            (readings.is_owner(SECOND), readings.doubt),
+            (false, Some(Outdated::NewerRecord { stamp_ms: 51 }))
+        );
+        readings.record(2, RecordStamps { last_ms: 51, ..STAMPS }, SECOND, stamp(2, 51));
+        assert_eq!((readings.is_owner(SECOND), readings.doubt), (true, None));
     }
 }

@@ -6,6 +6,7 @@
 pub(crate) mod causes;
 pub mod copy_work;
 pub mod fillers;
+pub mod fitness;
 pub mod flow;
 pub mod group_states;
 pub(crate) mod lag;

@@ -14,6 +14,7 @@ use kafka::Client;
 use parking_lot::Mutex;
 
 use crate::config::topic::left_out::LeftOut;
+use crate::status::fitness::Fitness;
 use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
 use crate::status::group_states::GroupStates;
 use crate::status::metrics::TopicCounters;
@@ -100,6 +101,7 @@ pub struct StatusRegistry {
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
     pub paths: PathStatus,
+    pub fitness: Fitness,
     pub readings: Readings,
     pub counters: TopicCounters,
     slow_nodes: Mutex<BTreeMap<NodeId, String>>,
@@ -134,6 +136,7 @@ impl StatusRegistry {
             inner: Mutex::default(),
             outages: Mutex::default(),
             paths: PathStatus::default(),
+            fitness: Fitness::default(),
             readings: Readings::default(),
             counters: TopicCounters::default(),
             slow_nodes: Mutex::default(),

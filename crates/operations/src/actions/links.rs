@@ -141,6 +141,11 @@ pub(crate) fn submit<'a>(
         selected
             .warnings
             .extend(schema_sync::check_link(api, &applied.catalog, None, &link, should_probe).await?);
+        if should_probe && link.keeps_record() {
+            selected
+                .warnings
+                .extend(Box::pin(super::recovery::predecessor::check(api, &applied.catalog, &link)).await?);
+        }
         if should_probe {
             selected.warnings.extend(super::recovery::creation_warning(api, &applied.catalog, &link).await);
         }

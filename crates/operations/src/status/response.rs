@@ -60,6 +60,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
         mirrors: request.mirrors.iter().filter_map(mirror).collect(),
         measures: (!request.measures.is_empty()).then(|| measures::read(registry, &request.measures)),
         slow_nodes: registry.slow_nodes().into_iter().collect(),
+        unfit_nodes: registry.fitness.defects(),
         ..StatusResponse::default()
     }
 }

@@ -41,6 +41,9 @@ pub enum IdentityError {
     NoKey,
 }
 
+const DAMAGED: &str = "the file is damaged, because it has no complete PEM section; restore it from a backup of this node, or \
+    let the node join again as a new node";
+
 /// The node's private key: ECDSA on P-256.
 pub struct NodeKey {
     pkcs8: Vec<u8>,
@@ -56,7 +59,7 @@ impl NodeKey {
         let path = directory.join(KEY_FILE);
         if let Some(text) = read(&path)? {
             let contents = |why: String| IdentityError::Contents { path: path.clone(), why };
-            let key = PrivatePkcs8KeyDer::from_pem_slice(&text).map_err(|e| contents(e.to_string()))?;
+            let key = PrivatePkcs8KeyDer::from_pem_slice(&text).map_err(|_| contents(DAMAGED.into()))?;
             return Self::from_pkcs8(key.secret_pkcs8_der().to_vec())
                 .ok_or_else(|| contents("the file does not contain an ECDSA P-256 key".into()));
         }
@@ -147,7 +150,7 @@ impl Identity {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let Some(text) = read(path)? else { return Ok(Vec::new()) };
     let parsed: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&text).collect();
-    parsed.map_err(|error| IdentityError::Contents { path: path.to_owned(), why: error.to_string() })
+    parsed.map_err(|_| IdentityError::Contents { path: path.to_owned(), why: DAMAGED.into() })
 }
 
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {

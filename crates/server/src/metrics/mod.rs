@@ -4,6 +4,7 @@
 pub(crate) mod gauges;
 mod log_escape;
 mod log_filter;
+mod log_writer;
 pub(crate) mod process;
 mod recorder;
 pub(crate) mod table;

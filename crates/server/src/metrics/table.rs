@@ -136,6 +136,10 @@ declare_metrics! {
         "Connections that the api or metrics listener closed. The reason is timeout (idle or stalled), \
          evicted (the connection limit) or handshake (TLS failed).";
 
+    LOG_LINES_DROPPED: Counter("lockstep_log_lines_dropped_total", Count, [])
+        "Log lines that this node dropped because its standard error was not read in time. A node without any has no \
+         series.";
+
     CPU_SECONDS: Counter("process_cpu_seconds_total", Seconds, [])
         "User and system CPU time of the process.";
     RESIDENT_MEMORY: Gauge("process_resident_memory_bytes", Bytes, [])

@@ -46,7 +46,7 @@ use crate::peering::membership::Membership;
 use crate::peering::search::{SearchOutcome, search};
 use crate::peering::{conflicts, trust};
 use crate::wiring::Wiring;
-use crate::{api, hangup, relays, systemd};
+use crate::{api, hangup, relays, resources, systemd};
 
 /// Two threads are enough, because consensus mostly waits for the disk.
 const CONTROL_THREADS: usize = 2;
@@ -61,7 +61,8 @@ const RUNTIME_STOP_MAX: Duration = Duration::from_millis(200);
 /// # Errors
 /// Fails if the node cannot start, is removed from its fleet, or loses consensus or a critical task.
 pub fn run(settings: &Settings) -> anyhow::Result<()> {
-    telemetry::start_log(settings.log_format, &settings.log)?;
+    let _log = telemetry::start_log(settings.log_format, &settings.log)?;
+    resources::raise_file_limit();
     let metrics = telemetry::install_metrics()?;
     data_path::support::supervision::report_panics();
     let runtime = |name: &str| Builder::new_multi_thread().enable_all().thread_name(name).build();
@@ -126,7 +127,7 @@ async fn node(
     let dial = fleet.relays.dial(Arc::new(NodeDial(LoginContext::new(secrets.access()))));
     let api = Api {
         consensus: consensus.clone(),
-        clients: LinkClients::new(dial.clone()),
+        clients: LinkClients::of_node(dial.clone(), Arc::new(consensus.clone())),
         planner: Arc::default(),
         fleet: fleet.clone(),
         clock: WallClock::system(),
@@ -135,7 +136,7 @@ async fn node(
         secrets: secrets.clone(),
         audit: AuditLog::default(),
     };
-    let mut wiring = Wiring::new(consensus, peers, fleet);
+    let mut wiring = Wiring::new(consensus, peers, fleet, clocks.wall.now_ms());
     wiring.secrets = secrets;
     wiring.dial = Some(dial.clone());
     relays::start(settings, &wiring, relay_listener, &data)?;
@@ -173,7 +174,7 @@ async fn node(
             .spawn("MetricsUpkeep", upkeep::run(metrics, wiring.consensus.clone(), wiring.fleet.clone()))
     };
     let credit = CreditLimits { node_bytes_max: settings.memory_bytes_max, ..CreditLimits::default() };
-    let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial, credit };
+    let start = Startup { setup, wiring: wiring.clone(), data: data.clone(), clocks, dial, credit };
     let starting = systemd::report_startup(Box::pin(start.run(TcpListen(peer_listener))));
     let running = tokio::select! {
         started = tokio::spawn(starting) => started.context("cannot start the data plane")?,
@@ -197,6 +198,9 @@ async fn node(
     let member = wiring.spawn_member(&running.engine);
     let sampler = {
         let _runtime = http.enter();
+        wiring.spawn_watchdog(&running.engine, &data);
+        let registry = running.engine.status_registry().clone();
+        wiring.critical.spawn("Resources", resources::watch(node_id, settings.data_dir.clone(), registry));
         let sampling = history::keep(wiring.fleet.clone(), wiring.consensus.clone(), WallClock::system());
         wiring.critical.spawn("LinkHistory", sampling)
     };

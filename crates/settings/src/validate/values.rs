@@ -42,7 +42,9 @@ pub fn normalize(
     };
     let (value, mut warnings) = match key.value_type {
         ValueType::GroupFilters | ValueType::TopicFilters | ValueType::SubjectFilters => {
-            filters::normalize(&value)
+            let (value, warnings) = filters::normalize(&value);
+            crate::filters::check_lengths(&value)?;
+            (value, warnings)
         }
         _ if is_path && !value.starts_with("file:") => (format!("file:{value}"), Vec::new()),
         _ if key.name == BOOTSTRAP_SERVERS.name => (bootstrap_list(value), Vec::new()),

@@ -16,4 +16,5 @@ pub(crate) mod fleet_stops;
 pub(crate) mod fleet_upgrade;
 pub(crate) mod fleet_zombies;
 pub(crate) mod helm_chart;
+mod machines;
 pub(crate) mod soak;

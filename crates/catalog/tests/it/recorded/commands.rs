@@ -357,6 +357,9 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::AdvanceRescue { link: LinkId("l".into()), number: 1, step: catalog::rescue::RescueStep::Open("t".into()) },
         Action::RecordTransactions { mirror: catalog::MirrorKey { link: LinkId("l".into()), topic: "t".into() }, producer: catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 } },
         Action::AdvanceSingleReplica { mirror: catalog::MirrorKey { link: LinkId("l".into()), topic: "t".into() }, step: catalog::single_replica::ReplicaStep::End(catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 }) },
+        Action::StampRecord { link: LinkId("l".into()), generation: 1, stamp_ms: 2 },
+        Action::RecordOutdated { link: LinkId("l".into()), generation: 1, evidence: catalog::ownership::Outdated::NewerRecord { stamp_ms: 2 } },
+        Action::RecordProcess { node, description: description(), started_at_ms: 2 },
     ]
 }
 

@@ -2,16 +2,17 @@
 //!
 //! No record has a key, and each value starts with a byte for its kind. A claim continues with its generation and its time
 //! (8 bytes each). A fragment of a recovery record continues with its [`Version`] (32), its index (4) and its content.
-//! A record of zero bytes replaces a removed record in a topic that cannot be trimmed.
+//! A stamp follows the fragments, and has the same fields as a claim. A record of zero bytes replaces a removed record in a topic that cannot be trimmed.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
-use catalog::ownership::Takeover;
+use catalog::ownership::{Outdated, Takeover};
 use kafka::record::crc32c;
 
 const CLAIM: u8 = 1;
 const FRAGMENT: u8 = 2;
+const STAMP: u8 = 3;
 /// The limit bounds a reader's memory.
 pub const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A fragment stays well below Kafka's default `max.message.bytes`.
@@ -37,6 +38,47 @@ pub(super) fn encode_claim(claim: Takeover) -> Vec<u8> {
 pub(super) fn decode_claim(value: &[u8]) -> Option<Takeover> {
     let mut value = value.strip_prefix(&[CLAIM])?;
     Some(Takeover { generation: value.try_get_u64().ok()?, at_ms: value.try_get_i64().ok()? })
+}
+
+/// The last thing that has happened to a link's record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastChange {
+    /// Nothing was written yet, or only by a version without stamps.
+    Unknown,
+    Stamped {
+        generation: u64,
+        stamp_ms: i64,
+    },
+    Removed,
+}
+
+impl LastChange {
+    /// Returns `None` for a value that says nothing about it.
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        if let Some(fragment) = Fragment::decode(value) {
+            return (fragment.version.length_bytes == 0).then_some(Self::Removed);
+        }
+        let mut value = value.strip_prefix(&[STAMP])?;
+        Some(Self::Stamped { generation: value.try_get_u64().ok()?, stamp_ms: value.try_get_i64().ok()? })
+    }
+
+    /// Returns what this could prove against a catalog of the generation. The claims deal with other generations.
+    pub fn evidence(self, own_generation: u64) -> Option<Outdated> {
+        match self {
+            Self::Stamped { generation, stamp_ms } if generation == own_generation => {
+                Some(Outdated::NewerRecord { stamp_ms })
+            }
+            Self::Removed => Some(Outdated::RemovedRecord),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn encode_stamp(generation: u64, stamp_ms: i64) -> Vec<u8> {
+    let mut value = vec![STAMP];
+    value.put_u64(generation);
+    value.put_i64(stamp_ms);
+    value
 }
 
 /// Identifies one write of a recovery record.

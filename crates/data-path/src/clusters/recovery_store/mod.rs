@@ -7,9 +7,10 @@ mod layout;
 pub mod positions;
 mod topic;
 
+use std::ops::Range;
 use std::time::Duration;
 
-use catalog::ownership::{LinkOwnership, Takeover, recorded_link};
+use catalog::ownership::{LinkOwnership, Outdated, Takeover, recorded_link};
 use catalog::{Link, LinkId};
 use futures_util::future::BoxFuture;
 use kafka::Client;
@@ -21,7 +22,7 @@ use crate::config::timeouts::RECOVERY_WAIT;
 use creation::can_trim;
 pub use error::StoreError;
 use layout::{Assembler, Version};
-pub use layout::{RECORD_BYTES_MAX, StoredRecord};
+pub use layout::{LastChange, RECORD_BYTES_MAX, StoredRecord};
 pub use topic::topic_name;
 use topic::{CLAIMS, RECORDS, RecoveryTopic};
 
@@ -30,8 +31,10 @@ const LAST_CHECK_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_WAIT: Duration = Duration::from_millis(500);
 /// The number of fragments with which a reader starts in a topic that still has the former records.
 const TAIL_FRAGMENTS: i64 = 4;
+/// A stamp is sought among this many fragments, which hold more than two unfinished writes of the largest record.
+const STAMP_SEARCH_FRAGMENTS: i64 = 32;
 
-type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// Returns the links that have a recovery topic which the client may see.
 pub async fn list(client: &Client) -> Result<Vec<LinkId>, StoreError> {
@@ -72,12 +75,16 @@ pub fn check_creation<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'
 }
 
 /// Replaces the record, and creates its topic if necessary. The former record stays readable until the new one is complete.
+///
+/// `stamp` commits the record's stamp in the catalog. It runs once the record is there, so a write that the destination
+/// refuses costs no Raft entry.
 pub fn write<'a>(
     client: &'a Client,
     link: &'a Link,
     bytes: &'a [u8],
     now_ms: i64,
     gate: Option<Gate>,
+    stamp: Option<StoreFuture<'a, i64>>,
 ) -> StoreFuture<'a, ()> {
     Box::pin(async move {
         if bytes.len() > RECORD_BYTES_MAX {
@@ -95,6 +102,12 @@ pub fn write<'a>(
         // The log end is read before the claims, so that no version of a later generation has a lower one.
         let former = topic.offsets(RECORDS).await?;
         let claimed = check_not_taken(&topic, generation).await?;
+        if let Some(newer @ Outdated::NewerRecord { .. }) =
+            last_change(&topic, former.clone()).await?.evidence(generation)
+            && link.stamps.is_contradicted_by(newer)
+        {
+            return Err(StoreError::Unavailable(newer.cause().into()));
+        }
         if claimed < generation {
             // The claim was deleted with an earlier topic, and the old fleet may not have seen it.
             let claim = layout::encode_claim(Takeover { generation, at_ms: now_ms });
@@ -108,6 +121,9 @@ pub fn write<'a>(
         let mut start = i64::MAX;
         for fragment in Version::new(generation, former.end, now_ms, bytes).fragments(bytes) {
             start = start.min(topic.append(RECORDS, &fragment, now_ms, gate.clone()).await?);
+        }
+        if let Some(stamp) = stamp {
+            topic.append(RECORDS, &layout::encode_stamp(generation, stamp.await?), now_ms, gate).await?;
         }
         check_not_taken(&topic, generation).await?;
         if trims {
@@ -154,16 +170,47 @@ pub fn remove<'a>(client: &'a Client, link: &'a Link, now_ms: i64) -> StoreFutur
     })
 }
 
-/// Returns the claim of the fleet that has recovered the link last.
-pub fn last_takeover<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Option<Takeover>> {
+/// What the destination says about the fleet that may change a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// The claim of the fleet that has recovered the link last.
+    pub takeover: Option<Takeover>,
+    pub last_change: LastChange,
+}
+
+pub fn standing<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Standing> {
     Box::pin(async move {
         match RecoveryTopic::find(client, link).await? {
             Some(topic) if topic.can_hold_claims() => {
-                Ok(winning_claim(&topic).await?.map(|claim| claim.takeover))
+                let change = async { last_change(&topic, topic.offsets(RECORDS).await?).await };
+                let (claim, last_change) = tokio::try_join!(biased; winning_claim(&topic), change)?;
+                Ok(Standing { takeover: claim.map(|claim| claim.takeover), last_change })
             }
-            _ => Ok(None),
+            Some(_) => Ok(Standing { takeover: None, last_change: LastChange::Unknown }),
+            None => Ok(Standing { takeover: None, last_change: LastChange::Removed }),
         }
     })
+}
+
+/// Reads only the last of `offsets`, unless a write is unfinished.
+async fn last_change(topic: &RecoveryTopic<'_>, offsets: Range<i64>) -> Result<LastChange, StoreError> {
+    if offsets.is_empty() {
+        return Ok(if offsets.end == 0 { LastChange::Unknown } else { LastChange::Removed });
+    }
+    for length in [1, STAMP_SEARCH_FRAGMENTS] {
+        let (start, mut found) = (offsets.start.max(offsets.end - length), None);
+        topic
+            .scan(RECORDS, start..offsets.end, |_, value| found = LastChange::decode(value).or(found))
+            .await?;
+        match found {
+            // A new record can follow its predecessor's removal.
+            Some(LastChange::Removed) if length > 1 => break,
+            Some(change) => return Ok(change),
+            None if start == offsets.start => break,
+            None => {}
+        }
+    }
+    Ok(LastChange::Unknown)
 }
 
 /// Claims the link, and waits until no request of another fleet can take effect any more.

@@ -42,7 +42,7 @@ pub async fn choose(
 /// Fails if the lost fleet had a reverse link. A new one would not know whose topics and ACLs that link has carried.
 async fn check_recorded(api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<()> {
     let source = writable_source(catalog, link)?;
-    let (recorded, _) = Records::at(api, source)?.links_from(&link.destination_cluster_id).await?;
+    let (recorded, _) = Records::at(api, source)?.links_from(&link.destination_cluster_id, |_| true).await?;
     let Some(back) =
         recorded.iter().find(|back| back.prefix().is_empty() && !catalog.links.contains_key(&back.id))
     else {

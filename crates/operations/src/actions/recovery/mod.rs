@@ -3,11 +3,13 @@
 //! - `records`: reads the records.
 //! - `plan`: describes one, without I/O.
 //! - `needs`: checks the permissions.
+//! - `predecessor`: refuses a new link in the place of a recorded one.
 //! - `outdated`: compares one with the destination's topics, without I/O.
 
 mod needs;
 mod outdated;
 mod plan;
+pub(super) mod predecessor;
 pub(crate) mod records;
 
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::recovery_topics::RecordAccess;
 use api_model::{RecoverLink, RecoveryPlan, RecoveryRecords};
 use catalog::events::LinkName;
-use catalog::ownership::LinkOwnership;
+use catalog::ownership::{LinkOwnership, Outdated};
 use catalog::{Action, Catalog, Cluster, Link};
 use data_path::clusters::recovery_store::{self, StoreError};
 use futures_util::future::{BoxFuture, TryFutureExt};
@@ -59,7 +61,8 @@ pub fn recover<'a>(
         let access =
             RecordAccess::read(&records.client, &recovery_store::topic_name(&id), &found.record).await;
         let mut plan = plan::of(catalog, destination, &found, access);
-        if let Some(link) = catalog.links.get(&id) {
+        // A link that has moved on since a backup continues from its record.
+        if let Some(link) = catalog.links.get(&id).filter(|link| link.stamps.outdated.is_none()) {
             if link.is_taken() {
                 return Err(ApiError::conflict(format!(
                     "another fleet has taken link '{0}' from this one; to take it back, first run \
@@ -140,10 +143,19 @@ pub(super) fn check_not_taken<'a>(
 ) -> BoxFuture<'a, ApiResult<()>> {
     Box::pin(async move {
         let records = Records::at(api, find_cluster(catalog, &link.destination)?)?;
-        let reading = recovery_store::last_takeover(&records.client, &link.id);
-        let Ok(Ok(claim)) = tokio::time::timeout(CLAIMS_TIMEOUT, reading).await else { return Ok(()) };
+        let reading = recovery_store::standing(&records.client, &link.id);
+        let Ok(Ok(standing)) = tokio::time::timeout(CLAIMS_TIMEOUT, reading).await else { return Ok(()) };
+        let generation = link.ownership.generation;
         let mut found = link.clone();
-        found.ownership.taken = claim.filter(|claim| claim.generation > link.ownership.generation);
+        found.ownership.taken = standing.takeover.filter(|claim| claim.generation > generation);
+        if let Some(newer @ Outdated::NewerRecord { .. }) = standing.last_change.evidence(generation)
+            && link.stamps.is_contradicted_by(newer)
+        {
+            // The record may only be newer than this request's catalog. The update is refused if it is not.
+            api.submit(Action::RecordOutdated { link: link.id.clone(), generation, evidence: newer }, false)
+                .await?;
+        }
+        found.stamps.outdated = None;
         found.check_owned().map_err(ApiError::conflict)
     })
 }

@@ -86,9 +86,15 @@ impl Records {
     }
 
     /// Returns the recorded links from this source, and the errors of the records that cannot be read.
-    pub async fn links_from(&self, source_cluster_id: &str) -> ApiResult<(Vec<Link>, Vec<String>)> {
+    pub async fn links_from(
+        &self,
+        source_cluster_id: &str,
+        is_wanted: impl Fn(&LinkId) -> bool,
+    ) -> ApiResult<(Vec<Link>, Vec<String>)> {
         let (mut links, mut errors) = (Vec::new(), Vec::new());
-        for id in self.ids().await?.iter().take(READ_MAX) {
+        let mut ids = self.ids().await?;
+        ids.retain(is_wanted);
+        for id in ids.iter().take(READ_MAX) {
             match self.read(id).await {
                 Ok(Some(found)) if *found.record.link().source_cluster_id == *source_cluster_id => {
                     links.push(found.record.link().clone());

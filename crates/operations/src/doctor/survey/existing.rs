@@ -37,8 +37,10 @@ impl Existing {
             let records =
                 find_cluster(catalog, &planned.destination).and_then(|cluster| Records::at(api, cluster));
             let records = records.map_err(|error| error.message)?;
-            let (mut links, errors) =
-                records.links_from(&planned.source_cluster_id).await.map_err(|error| error.message)?;
+            let (mut links, errors) = records
+                .links_from(&planned.source_cluster_id, |_| true)
+                .await
+                .map_err(|error| error.message)?;
             links.retain(|link| link.prefix().is_empty());
             if !links.is_empty() {
                 let at_source = source.metadata(None).await.map_err(|error| error.to_string())?;

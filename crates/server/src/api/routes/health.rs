@@ -18,7 +18,7 @@ use crate::metrics::{Exporter, gauges};
 /// machine. Kubernetes probes time out after one second by default.
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Reports that the process is alive.
+/// Reports that the process is alive, and that neither its coordinator nor its data plane is stuck.
 #[utoipa::path(
     get,
     path = "/healthz",
@@ -26,8 +26,14 @@ const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(800);
     tag = "probes",
     responses((status = 200, description = "The process is alive.", body = String))
 )]
-pub async fn healthz() -> &'static str {
-    "ok\n"
+pub async fn healthz(Authenticated(api): Authenticated) -> HttpResult<&'static str> {
+    match api.status_registry().and_then(|registry| registry.fitness.stuck_part()) {
+        Some(part) => {
+            let message = format!("the {part} of this node is stuck; restart the node");
+            Err(ErrorResponse(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)))
+        }
+        None => Ok("ok\n"),
+    }
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

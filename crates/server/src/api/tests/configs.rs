@@ -201,3 +201,13 @@ async fn a_dry_run_of_acl_keys_previews_the_acl_changes() {
     let others = json!([{"name": "metadata.max.age.ms", "value": "1000"}]);
     assert_eq!(alter(&node, "?validate_only=true", others).await.body["warnings"], Value::Null);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_regular_expression_has_a_limit_of_length() {
+    let node = TestNode::with_link().await;
+    let name = format!("(?iu){}", r"[\x00-\x{10FFFF}]{0}".repeat(250));
+    let filters = json!({"topicFilters": [{"name": name, "patternType": "REGEX", "filterType": "INCLUDE"}]});
+    let path = format!("{}/east-west/configs/auto.create.mirror.topics.filters", super::LINKS);
+    let refused = node.put(&path, json!({"value": filters.to_string()})).await;
+    assert!(refused.error().2.contains("filter 1 has 5005 bytes, and the limit is 4096"), "{refused:?}");
+}

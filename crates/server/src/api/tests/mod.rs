@@ -7,6 +7,7 @@ mod access_rule;
 mod aspects;
 mod auth;
 mod authorities;
+mod backups;
 mod causes;
 mod clusters;
 mod config_defaults;
@@ -19,6 +20,7 @@ mod early_deletions;
 mod errors;
 mod events;
 mod failback;
+mod fitness;
 mod following;
 mod gap_samples;
 mod group_offsets;
@@ -125,7 +127,16 @@ impl TestNode {
 
     /// Starts the only node of a new fleet.
     async fn start_beside(clusters: Clusters, clock: WallClock, level: u32) -> Self {
-        let directory = tempfile::tempdir().expect("directory");
+        Self::start_in(tempfile::tempdir().expect("directory"), clusters, clock, level).await
+    }
+
+    /// The directory is empty, or holds the state of a fleet's only node.
+    async fn start_in(
+        directory: tempfile::TempDir,
+        clusters: Clusters,
+        clock: WallClock,
+        level: u32,
+    ) -> Self {
         let options = Options { clock: clock.clone(), ..Options::new(directory.path(), "node-1") };
         let consensus = Consensus::bootstrap(options).await.expect("consensus");
         let description = NodeDescription {
@@ -138,8 +149,8 @@ impl TestNode {
         consensus.submit(start).await.expect("started");
         let fleet = StatusCollector::new(consensus.node_id(), Arc::new(peers::NoPeers));
         let api = Api {
+            clients: LinkClients::of_node(Arc::new(clusters.clone()), Arc::new(consensus.clone())),
             consensus,
-            clients: LinkClients::new(Arc::new(clusters.clone())),
             planner: Arc::default(),
             fleet,
             clock,

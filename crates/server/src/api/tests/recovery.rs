@@ -20,7 +20,7 @@ fn policy_against(configs: &'static [&'static str]) -> Profile {
 }
 
 /// Returns a node with a link that keeps a record, and the warnings of the link's creation.
-async fn with_recorded_link(destination: Profile) -> (TestNode, Value) {
+pub(super) async fn with_recorded_link(destination: Profile) -> (TestNode, Value) {
     let node = TestNode::start().await;
     node.west().set_profile(destination);
     for name in ["east", "west"] {
@@ -33,7 +33,7 @@ async fn with_recorded_link(destination: Profile) -> (TestNode, Value) {
 }
 
 /// Starts an empty node that reaches the clusters of `old`.
-async fn new_fleet(old: &TestNode) -> TestNode {
+pub(super) async fn new_fleet(old: &TestNode) -> TestNode {
     let mut new = TestNode::start().await;
     new.clusters = old.clusters.clone();
     new.api.clock = old.api.clock.clone();
@@ -44,7 +44,7 @@ async fn new_fleet(old: &TestNode) -> TestNode {
     new
 }
 
-async fn recover(node: &TestNode, cluster: &str, link: &str) {
+pub(super) async fn recover(node: &TestNode, cluster: &str, link: &str) {
     let path = format!("/lockstep/v1/clusters/{cluster}/recovery-records:recover");
     let plan = node.post(&format!("{path}?validate_only=true"), json!({"link": link})).await.body;
     let recovered = node.post(&path, json!({"link": link, "consent": plan["consent"]})).await.body;
@@ -156,4 +156,33 @@ async fn a_recovered_link_fails_back_over_its_recorded_reverse_link() {
     let end = || old.east().with(|state| Some(state.partition("orders", 0)?.log.end()));
     new.wait_for(LINKS, |_| end() == Some(2 * RECORDS)).await;
     assert_eq!(new.api.catalog().catalog.links.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_link_cannot_take_the_place_of_a_recorded_one() {
+    let (old, _) = with_recorded_link(Profile::default()).await;
+    old.start_data_plane().await;
+    old.create_mirror("orders").await;
+    old.wait_for(RECOVERY_RECORDS, |found| found["records"][0]["mirrors"] == 1).await;
+    let new = new_fleet(&old).await;
+    assert_eq!(new.create_cluster("east").await.status, 201);
+    let create = async |name: &str, topic: &str| {
+        let filters =
+            json!({"topicFilters": [{"name": topic, "patternType": "LITERAL", "filterType": "INCLUDE"}]});
+        let configs = json!([
+            {"name": "source.cluster", "value": "east"},
+            {"name": "auto.create.mirror.topics.enable", "value": "true"},
+            {"name": "auto.create.mirror.topics.filters", "value": filters.to_string()},
+        ]);
+        new.post(&format!("{LINKS}?link_name={name}"), json!({"configs": configs})).await
+    };
+    for (name, topic, why) in
+        [("east-west", "other", "the same name"), ("second", "*", "mirrors topic 'orders'")]
+    {
+        let refused = create(name, topic).await;
+        assert_eq!(refused.status, 409, "{refused:?}");
+        assert_mentions(&refused.body, why);
+        assert_mentions(&refused.body, "lockstep link recover east-west --destination west");
+    }
+    assert_eq!(create("second", "other").await.status, 201);
 }

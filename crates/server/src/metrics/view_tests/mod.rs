@@ -112,6 +112,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
         SourceUnavailable
             | ClusterUnusable
             | LinkTaken
+            | NodeUnfit
             | UpstreamRisk
             | OutdatedAcls
             | MirrorWritable

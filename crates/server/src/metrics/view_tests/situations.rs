@@ -41,7 +41,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         LinkTaken | UpstreamRisk | MirrorWritable | ClientsMoved | MirrorReturns => Shown::OnLink,
         OtherStandbyAhead => Shown::InForecast,
         TransactionOpen | TransactionStuck => Shown::OnLink,
-        RecoveryRecordNotWritten => Shown::OnLink,
+        RecoveryRecordNotWritten | NodeUnfit => Shown::OnLink,
         Remark => Shown::InTaskList,
         _ => Shown::Everywhere,
     }
@@ -127,6 +127,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             world.add_problems(OFFSET_SYNC, |name| Problem::new(kind, Subject::Group(name.clone()), "why"))
         }
         AutoCreateFailed => world.add_problems(AUTO_CREATE, |name| Problem::of_topic(Failed, name, "why")),
+        NodeUnfit => world.defect = Some("is stuck"),
         LinkTaken => {
             world.link.ownership.taken = Some(catalog::ownership::Takeover { generation: 1, at_ms: 0 })
         }

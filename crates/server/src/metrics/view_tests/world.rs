@@ -29,6 +29,7 @@ pub struct World {
     pub observed: ObservedLink,
     /// What the node reports about each mirror.
     pub report: ObservedMirror,
+    pub defect: Option<&'static str>,
 }
 
 impl World {
@@ -64,7 +65,7 @@ impl World {
         observed.set_task(AUTO_CREATE, Vec::new());
         let report =
             ObservedMirror { healthy: vec![0], healthy_lags: vec![(0, Some(0))], ..Default::default() };
-        Self { catalog: Catalog::default(), link, observed, report }
+        Self { catalog: Catalog::default(), link, observed, report, defect: None }
     }
 
     pub fn set(&mut self, key: &str, value: &str) {
@@ -123,7 +124,8 @@ impl World {
     fn snapshot(&self) -> FleetSnapshot {
         let sent = serde_json::to_vec(&self.observed).unwrap();
         let mut snapshot = FleetSnapshot::default();
-        let mut status = StatusResponse::default();
+        let unfit_nodes = Vec::from_iter(self.defect.map(|why| (NODE, why.to_owned())));
+        let mut status = StatusResponse { unfit_nodes, ..StatusResponse::default() };
         let readings = [Check::Records, Check::Offsets, Check::Configs].map(|check| (check, 0)).into();
         let report = ObservedMirror { readings, ..self.report.clone() };
         for link in self.catalog.routes().arriving_at(&self.link.source_cluster_id).chain([&self.link]) {
