@@ -7,11 +7,13 @@
 //! - [`failback::whole_link`] plans the mirrors of the reverse link.
 //! - `write_blocks` creates and deletes the ACLs that block writers.
 //! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
+//! - `emptying` waits for the trims of a failback that skips history.
 //! - `revert` waits until the groups and ACLs of reverted topics are protected again.
 //! - `source_activity` reports the clients that still use the source after a stop.
 //! - `source_return` blocks the source of a failover when it returns, and `source_epochs` records the evidence for that.
 //! - `whereabouts` records whether the clients have followed a stop, for the other standbys of its origin.
 
+mod emptying;
 pub(crate) mod registry_mirrors;
 mod revert;
 pub(crate) mod source_activity;
@@ -169,6 +171,7 @@ async fn advance(
         if catalog.is_finishing_revert(link) {
             Box::pin(revert::finish(context, link, operation)).await?;
         }
+        Box::pin(emptying::finish(context.clusters.source(), catalog, link, operation)).await?;
         let unmirrored = list_unmirrored(context, catalog, link, operation).await;
         submit(context, link, OperationStep::End { unmirrored }).await?;
         tracing::info!(link = %link.name, kind = operation.kind.name(), "the operation on the link has ended");

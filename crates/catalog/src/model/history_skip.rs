@@ -43,13 +43,6 @@ impl MirrorTopic {
         self.history_skip.as_deref().filter(|_| self.is_pending_failback() && !self.is_reverting)
     }
 
-    /// Returns true while a partition to empty can still have its former records.
-    pub fn awaits_emptying(&self) -> bool {
-        let mut partitions =
-            self.emptied_partitions().filter_map(|(index, _)| self.partitions.get(index as usize));
-        partitions.any(|partition| partition.prefix.is_some_and(|prefix| !prefix.settled))
-    }
-
     pub fn emptied_partitions(&self) -> impl Iterator<Item = (u32, &EmptiedPartition)> {
         self.history_skip.iter().flat_map(|skip| &skip.emptied).map(|(index, emptied)| (*index, emptied))
     }

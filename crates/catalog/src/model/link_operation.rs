@@ -505,13 +505,7 @@ impl Catalog {
             &topic.state,
         ) {
             (Some(mirror), _) if mirror.producer.is_some() => {
-                // A failback that skips history has deleted nothing before its trims.
-                let is_emptying = self.supports(crate::Feature::SafeDefaults) && mirror.awaits_emptying();
-                return failure(mirror).unwrap_or(if is_emptying {
-                    TopicState::SettingUp
-                } else {
-                    TopicState::Done
-                });
+                return failure(mirror).unwrap_or(TopicState::Done);
             }
             (Some(mirror), TopicState::SettingUp) => return failure(mirror).unwrap_or(TopicState::SettingUp),
             (Some(mirror), _) if mirror.first_failure().is_none() => return TopicState::SettingUp,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use broker::{ApiKey, Profile, Stop};
+use broker::{ApiKey, Caller, Fault, Profile, Stop};
 use catalog::{MirrorError, MirrorStatus};
+use kafka_protocol::messages::DeleteRecordsRequest;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -66,7 +67,24 @@ async fn assert_restored(node: &TestNode, why: &str) {
 async fn skip_history(node: &TestNode) {
     let done = complete(node, OPERATION, "failback", json!({"skip_history": true, "discard": true})).await;
     assert_eq!(done["outcomes"][0]["outcome"], "EMPTIED", "{done:#}");
-    node.wait_for(BACK_MIRROR, |_| offsets(node.east(), 0).0 >= END).await;
+    assert!(offsets(node.east(), 0).0 >= END, "the result has reported a deletion");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failback_reports_no_deletion_that_a_late_producer_has_prevented() {
+    let node = diverged().await;
+    node.east().interceptors().add(|_: &Caller, request: &DeleteRecordsRequest| {
+        if request.topics.iter().any(|topic| &**topic.name == "orders") { Fault::Drop } else { Fault::Pass }
+    });
+    let body = json!({"skip_history": true, "discard": true});
+    assert!(node.post(&format!("{OPERATION}:failback"), body).await.status < 300);
+    node.wait_for(OPERATION, |row| row["waiting_for"].to_string().contains("the deletion of the diverged"))
+        .await;
+    node.east().write_value_until("orders", 0, "late", END + 1);
+    sleep(TRIM_SETTLES).await;
+    let row = node.get(OPERATION).await.body;
+    assert_eq!(row["outcomes"][0]["outcome"], "FAILED", "{row:#}");
+    assert!(!row["total"].to_string().contains("deleted"), "{row:#}");
 }
 
 #[tokio::test(start_paused = true)]
