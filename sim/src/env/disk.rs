@@ -147,6 +147,17 @@ impl Disk {
         self.state().is_damaged
     }
 
+    /// Returns what a snapshot of the machine would hold.
+    pub fn snapshot(&self) -> Vec<u8> {
+        self.state().current.clone()
+    }
+
+    /// Sets the disk of a crashed process back to a snapshot.
+    pub fn restore(&self, snapshot: Vec<u8>) {
+        let mut state = self.state();
+        (state.current, state.synced, state.pending) = (snapshot.clone(), snapshot, Vec::new());
+    }
+
     /// Replaces the disk with an empty one.
     pub fn replace(&self) {
         let mut state = self.state();

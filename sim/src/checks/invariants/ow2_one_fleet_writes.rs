@@ -1,4 +1,5 @@
-//! OW-2: once a recovered link is in the new fleet's catalog, no broker executes a write of the old fleet.
+//! OW-2: once a recovered link is in the new fleet's catalog, no broker executes a write of the old fleet. The same
+//! holds for a fleet that was set back to before a failover.
 //!
 //! Only a run with two fleets checks this. It reports each write when the broker executes it.
 

@@ -30,6 +30,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 const OLD_RECORDS_MS: i64 = 2 * 86_400_000;
 /// A plan can be out of date when it gets its consent, because the old fleet still writes the record.
 const RECOVERIES_MAX: usize = 3;
+/// Of this many runs, the last two set the old fleet back to a snapshot.
+const RESTORE_CYCLE: u64 = 7;
 
 /// The state of the old fleet during the recovery.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +86,12 @@ impl Script {
         let load = tokio::spawn(self.clusters.clone().change_source(record_age_ms));
         let link = self.start_link().await?;
         sleep(Duration::from_millis(rng.between(5_000..=10_000))).await;
+        if self.run % RESTORE_CYCLE >= CASES.len() as u64 {
+            self.restore_after_failover(&link, &mut rng).await?;
+            self.recover(&link).await?;
+            load.abort();
+            return self.check_mirror(false).await;
+        }
         if matches!(case, Case::Healthy) {
             self.give_stale_consent(&link).await?;
         }
@@ -132,6 +140,30 @@ impl Script {
             wait_until(&what, LIMIT, || self.clusters.invariant.lock().has_seen(api)).await?;
         }
         Ok(link)
+    }
+
+    /// Takes a snapshot of all old machines, fails over, and starts the snapshot while the source goes on changing.
+    async fn restore_after_failover(&self, link: &Link, rng: &mut SeededRng) -> Result<()> {
+        let snapshots = Vec::from_iter(self.old.iter().map(|host| host.disk.snapshot()));
+        let old = &self.old[0];
+        sleep(Duration::from_millis(rng.between(0..=10_000))).await;
+        send(old, ApiRequest::fail_over(link, &[TOPIC])).await?;
+        let has_stopped = |link: Arc<Link>| link.mirrors[TOPIC].status == MirrorStatus::Stopped;
+        wait_until("the failover", LIMIT, || link_of(old).is_some_and(has_stopped)).await?;
+        // The record trails the catalog by a second.
+        sleep(Duration::from_millis(rng.between(2_000..=5_000))).await;
+        *self.clusters.faults.lock() =
+            OldFleetFaults { is_down: true, is_blind: rng.between(0..=1) == 1, ..Default::default() };
+        sleep(5 * SECOND).await;
+        self.old.iter().zip(snapshots).for_each(|(host, snapshot)| host.disk.restore(snapshot));
+        self.clusters.invariant.lock().is_recovered = true;
+        self.clusters.faults.lock().is_down = false;
+        sleep(Duration::from_millis(rng.between(10_000..=30_000))).await;
+        self.clusters.faults.lock().is_blind = false;
+        wait_until("the restored fleet to give the link up", LIMIT, || {
+            link_of(old).is_some_and(|link| link.stamps.outdated.is_some() && !has_stopped(link))
+        })
+        .await
     }
 
     fn disturb(&self, case: Case, link: &Link, rng: &mut SeededRng) -> Result<()> {
