@@ -333,8 +333,9 @@ async fn an_owner_that_applies_nothing_is_lost_despite_heartbeats() {
     world.wait_until_replicating().await;
     tokio::time::sleep(15 * SECOND).await;
     world.consensus.stop_applying(node(2));
+    world.consensus.take_commands();
     tokio::time::sleep(15 * SECOND).await;
-    assert_eq!(world.owner(1), node(2), "there was nothing to apply");
+    assert_eq!(world.owner(1), node(2), "there was nothing to apply: {:?}", world.consensus.take_commands());
     let changes_nothing = Action::SetNodeState { node: node(3), state: NodeState::Active };
     world.consensus.apply(changes_nothing).expect("accepted");
     world.until("the partition is reassigned", 15 * SECOND, || world.owner(1) != node(2)).await;

@@ -57,7 +57,9 @@ impl From<Error> for SetupError {
 impl From<ReadError> for SetupError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Retriable(message) => SetUpWait::Log(message).into(),
+            ReadError::Retriable(message) | ReadError::NotAuthorized(message) => {
+                SetUpWait::Log(message).into()
+            }
             ReadError::Unreadable(message) => Self::Fatal(MirrorError::UnsupportedMessageFormat, message),
         }
     }

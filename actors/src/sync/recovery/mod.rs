@@ -11,6 +11,7 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Action, Catalog, Feature, Link};
 use consensus::Applied;
 use data_path::clusters::recovery_store::{self, LastChange, StoreError, StoreFuture, topic_name};
+use data_path::config::timeouts::OWNERSHIP;
 use data_path::status::problem::Problem;
 use tokio::time::Instant;
 
@@ -180,7 +181,8 @@ async fn is_stored(context: &LinkContext, link: &Link, bytes: &[u8]) -> Result<b
 async fn is_stamped(context: &LinkContext, link: &Link) -> Result<bool, StoreError> {
     let last = LastChange::Stamped { generation: link.ownership.generation, stamp_ms: link.stamps.last_ms };
     Ok(link.stamps.expects_record
-        && recovery_store::standing(context.clusters.destination(), &link.id).await?.last_change == last)
+        && recovery_store::standing(context.clusters.destination(), &link.id, OWNERSHIP).await?.last_change?
+            == last)
 }
 
 fn commit_stamp<'a>(context: &'a LinkContext, link: &'a Link) -> StoreFuture<'a, i64> {

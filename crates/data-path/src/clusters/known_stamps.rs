@@ -34,8 +34,12 @@ impl KnownStamps {
             self.catalog.as_ref().and_then(|port| Some(port.applied().catalog.links.get(link)?.stamps));
         // The deletion of a link removes its record after the catalog has forgotten it.
         let mut stamps = recorded.unwrap_or(RecordStamps { last_ms: i64::MAX, ..RecordStamps::default() });
-        stamps.expects_record &= !self.ignores_removals && !self.owned.lock().contains(link);
+        stamps.expects_record &= !self.ignores_removals && !self.has_owned(link);
         stamps
+    }
+
+    pub(super) fn has_owned(&self, link: &LinkId) -> bool {
+        self.owned.lock().contains(link)
     }
 
     pub(super) fn note_ownership(&self, link: &LinkId) {

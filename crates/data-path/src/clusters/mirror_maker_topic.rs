@@ -79,7 +79,7 @@ impl Kind {
             }
             // A mirror of unreadable records fails with an error of its own.
             Err(ReadError::Unreadable(_)) => Ok(Evidence::Application),
-            Err(ReadError::Retriable(why)) => Err(why),
+            Err(ReadError::Retriable(why) | ReadError::NotAuthorized(why)) => Err(why),
         }
     }
 }

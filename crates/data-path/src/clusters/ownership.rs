@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clusters::known_stamps::KnownStamps;
-use crate::clusters::recovery_store::{self, Standing, StoreError};
+use crate::clusters::recovery_store::{self, LastChange, RECHECK_WAIT, Standing, StoreError};
 use crate::config::timeouts::OWNERSHIP;
 use crate::support::clock::Uptime;
 
@@ -57,7 +57,7 @@ impl Readings {
             Ok(Standing { takeover: Some(takeover), .. }) if takeover.generation > generation => {
                 self.taken = Some(takeover)
             }
-            Ok(Standing { last_change, .. }) => {
+            Ok(Standing { last_change: Ok(last_change), .. }) => {
                 self.doubt =
                     last_change.evidence(generation).filter(|evidence| stamps.is_contradicted_by(*evidence));
                 if self.doubt.is_none() {
@@ -65,8 +65,12 @@ impl Readings {
                 }
             }
             // A destination that refuses the topic must not stop the link.
-            Err(StoreError::Refused(_)) => self.owned_at = Some(began_at),
-            Err(error) => self.error = Some(error.to_string()),
+            Err(StoreError::Refused(_))
+            | Ok(Standing {
+                last_change: Err(StoreError::Refused(_) | StoreError::NotReadable(_) | StoreError::Damaged(_)),
+                ..
+            }) => self.owned_at = Some(began_at),
+            Err(error) | Ok(Standing { last_change: Err(error), .. }) => self.error = Some(error.to_string()),
         }
     }
 
@@ -154,9 +158,17 @@ impl Ownership {
             sleep(RETRY_WAIT).await;
         }
         let (began_at, expects_record) = (self.clock.now(), self.stamps.of(&self.link).expects_record);
-        let found = timeout(OWNERSHIP, recovery_store::standing(&self.destination, &self.link)).await;
+        let has_owned = self.stamps.has_owned(&self.link);
+        let stamp_wait = if has_owned { RECHECK_WAIT } else { OWNERSHIP };
         let found =
+            timeout(OWNERSHIP, recovery_store::standing(&self.destination, &self.link, stamp_wait)).await;
+        let mut found =
             found.unwrap_or_else(|_| Err(StoreError::Unavailable("the destination is too slow".into())));
+        if let Ok(Standing { last_change: unread @ Err(_), .. }) = &mut found
+            && has_owned
+        {
+            *unread = Ok(LastChange::Unknown);
+        }
         // The reading may have missed a record that was first written meanwhile, or may have seen a later stamp.
         let stamps = RecordStamps { expects_record, ..self.stamps.of(&self.link) };
         self.readings.lock().record(self.generation, stamps, began_at, found);
@@ -225,17 +237,19 @@ impl WriteGuard for SourceGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clusters::recovery_store::LastChange;
 
     const SECOND: Duration = Duration::from_secs(1);
     const STAMPS: RecordStamps = RecordStamps { last_ms: 50, expects_record: true, outdated: None };
 
     fn claim(generation: u64) -> Result<Standing, StoreError> {
-        Ok(Standing { takeover: Some(Takeover { generation, at_ms: 0 }), last_change: LastChange::Unknown })
+        Ok(Standing {
+            takeover: Some(Takeover { generation, at_ms: 0 }),
+            last_change: Ok(LastChange::Unknown),
+        })
     }
 
     fn stamp(generation: u64, stamp_ms: i64) -> Result<Standing, StoreError> {
-        Ok(Standing { takeover: None, last_change: LastChange::Stamped { generation, stamp_ms } })
+        Ok(Standing { takeover: None, last_change: Ok(LastChange::Stamped { generation, stamp_ms }) })
     }
 
     #[test]
@@ -259,6 +273,17 @@ mod tests {
             readings.record(2, STAMPS, SECOND, found);
         }
         assert!(!readings.is_owner(SECOND));
+    }
+
+    #[test]
+    fn only_a_lasting_obstacle_to_the_stamp_lets_the_link_go_on() {
+        for (error, goes_on) in
+            [(StoreError::NotReadable("why".into()), true), (StoreError::Unavailable("why".into()), false)]
+        {
+            let mut readings = Readings::default();
+            readings.record(2, STAMPS, SECOND, Ok(Standing { takeover: None, last_change: Err(error) }));
+            assert_eq!(readings.is_owner(SECOND), goes_on);
+        }
     }
 
     #[test]

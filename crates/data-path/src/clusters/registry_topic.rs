@@ -124,7 +124,7 @@ async fn sample(cluster: &Client, name: &str, log: Log) -> Result<Content, Strin
             Ok(None) if records == 0 => return Ok(Content::Empty),
             // A mirror of unreadable records fails with an error of its own.
             Ok(None) | Err(ReadError::Unreadable(_)) => break,
-            Err(ReadError::Retriable(why)) => return Err(why),
+            Err(ReadError::Retriable(why) | ReadError::NotAuthorized(why)) => return Err(why),
         }
         records += 1;
     }

@@ -85,7 +85,7 @@ fn a_wait_outlasts_a_lost_node_and_ignores_a_stale_one() {
 fn a_wait_ends_at_its_limit_also_during_an_outage() {
     let lost = || Err(Failure::new("no node").transient());
     let last = wait::follow(row(2, "RUNNING"), Duration::from_millis(1), ProgressBar::start(), lost);
-    assert_eq!(last.expect("the last known row").operation, row(2, "RUNNING").operation);
+    assert!(last.expect_err("no node runs the operation").message.contains("the outcome is unknown"));
 }
 
 #[test]

@@ -8,6 +8,9 @@ pub enum ReadError {
     /// A later read may succeed.
     #[error("{0}")]
     Retriable(String),
+    /// The login may not read the topic.
+    #[error("{0}")]
+    NotAuthorized(String),
     /// The log has a batch in a format that Lockstep cannot decode.
     #[error("{0}")]
     Unreadable(String),

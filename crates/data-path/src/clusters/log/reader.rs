@@ -114,7 +114,9 @@ impl<'a> CommittedRecordReader<'a> {
         let fetched = fetch::fetch_committed_once(&connection, &self.at, position, self.read_bytes).await;
         let share = fetched.map_err(|error| retriable(&error))?;
         match share.error {
-            Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Err(retriable(&"grant READ on the topic")),
+            Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                return Err(ReadError::NotAuthorized(self.error_message(&"grant READ on the topic")));
+            }
             Some(code) => return Err(retriable(&code)),
             None => {}
         }

@@ -11,6 +11,9 @@ pub enum StoreError {
     /// The destination's permissions or rules must change first.
     #[error("{0}")]
     Refused(String),
+    /// The login sees that the topic has records, and may not read them. Unlike a refusal, this can hide a claim.
+    #[error("{0}")]
+    NotReadable(String),
     #[error("another fleet has recovered the link")]
     Taken(Takeover),
     #[error("{0}")]

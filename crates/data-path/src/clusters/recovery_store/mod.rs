@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use kafka::Client;
 use kafka::api::topics::is_deletion_refused;
 use kafka::net::connection::Gate;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::timeouts::RECOVERY_WAIT;
 use creation::can_trim;
@@ -33,6 +33,9 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 const TAIL_FRAGMENTS: i64 = 4;
 /// A stamp is sought among this many fragments, which hold more than two unfinished writes of the largest record.
 const STAMP_SEARCH_FRAGMENTS: i64 = 32;
+/// A process that has already found its catalog current waits only this long for a stamp, and goes on without it. A
+/// destination that serves no Fetch must not hold a failover back.
+pub const RECHECK_WAIT: Duration = Duration::from_secs(2);
 
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -102,8 +105,8 @@ pub fn write<'a>(
         // The log end is read before the claims, so that no version of a later generation has a lower one.
         let former = topic.offsets(RECORDS).await?;
         let claimed = check_not_taken(&topic, generation).await?;
-        if let Some(newer @ Outdated::NewerRecord { .. }) =
-            last_change(&topic, former.clone()).await?.evidence(generation)
+        if let Ok(change) = within(RECHECK_WAIT, last_change(&topic, former.clone())).await
+            && let Some(newer @ Outdated::NewerRecord { .. }) = change.evidence(generation)
             && link.stamps.is_contradicted_by(newer)
         {
             return Err(StoreError::Unavailable(newer.cause().into()));
@@ -171,25 +174,37 @@ pub fn remove<'a>(client: &'a Client, link: &'a Link, now_ms: i64) -> StoreFutur
 }
 
 /// What the destination says about the fleet that may change a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The claim of the fleet that has recovered the link last.
     pub takeover: Option<Takeover>,
-    pub last_change: LastChange,
+    /// The claims usually need no Fetch, so only this part can fail.
+    pub last_change: Result<LastChange, StoreError>,
 }
 
-pub fn standing<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Standing> {
+/// `stamp_wait` limits the time for the last change.
+pub fn standing<'a>(client: &'a Client, link: &'a LinkId, stamp_wait: Duration) -> StoreFuture<'a, Standing> {
     Box::pin(async move {
         match RecoveryTopic::find(client, link).await? {
             Some(topic) if topic.can_hold_claims() => {
                 let change = async { last_change(&topic, topic.offsets(RECORDS).await?).await };
-                let (claim, last_change) = tokio::try_join!(biased; winning_claim(&topic), change)?;
-                Ok(Standing { takeover: claim.map(|claim| claim.takeover), last_change })
+                let (claim, last_change) =
+                    tokio::join!(biased; winning_claim(&topic), within(stamp_wait, change));
+                Ok(Standing { takeover: claim?.map(|claim| claim.takeover), last_change })
             }
-            Some(_) => Ok(Standing { takeover: None, last_change: LastChange::Unknown }),
-            None => Ok(Standing { takeover: None, last_change: LastChange::Removed }),
+            Some(_) => Ok(Standing { takeover: None, last_change: Ok(LastChange::Unknown) }),
+            None => Ok(Standing { takeover: None, last_change: Ok(LastChange::Removed) }),
         }
     })
+}
+
+async fn within<T>(
+    limit: Duration,
+    reading: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let late =
+        || StoreError::Unavailable("the destination has not served a Fetch of the recovery record".into());
+    timeout(limit, reading).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Reads only the last of `offsets`, unless a write is unfinished.

@@ -130,6 +130,7 @@ impl<'a> RecoveryTopic<'a> {
         match timeout(SCAN_TIMEOUT, scan).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadError::Retriable(why))) => Err(StoreError::Unavailable(why)),
+            Ok(Err(ReadError::NotAuthorized(why))) => Err(StoreError::NotReadable(why)),
             Ok(Err(ReadError::Unreadable(why))) => Err(self.damaged(&why)),
             Err(_) => Err(StoreError::Unavailable(format!(
                 "topic '{}' was not read within {} s",

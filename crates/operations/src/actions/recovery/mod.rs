@@ -143,12 +143,13 @@ pub(super) fn check_not_taken<'a>(
 ) -> BoxFuture<'a, ApiResult<()>> {
     Box::pin(async move {
         let records = Records::at(api, find_cluster(catalog, &link.destination)?)?;
-        let reading = recovery_store::standing(&records.client, &link.id);
+        let reading = recovery_store::standing(&records.client, &link.id, recovery_store::RECHECK_WAIT);
         let Ok(Ok(standing)) = tokio::time::timeout(CLAIMS_TIMEOUT, reading).await else { return Ok(()) };
         let generation = link.ownership.generation;
         let mut found = link.clone();
         found.ownership.taken = standing.takeover.filter(|claim| claim.generation > generation);
-        if let Some(newer @ Outdated::NewerRecord { .. }) = standing.last_change.evidence(generation)
+        if let Some(newer @ Outdated::NewerRecord { .. }) =
+            standing.last_change.ok().and_then(|change| change.evidence(generation))
             && link.stamps.is_contradicted_by(newer)
         {
             // The record may only be newer than this request's catalog. The update is refused if it is not.

@@ -137,7 +137,9 @@ impl Records {
     pub fn error(&self, error: StoreError) -> ApiError {
         let cluster = format!("cluster '{}'", self.cluster);
         match error {
-            StoreError::Unavailable(message) => PreflightError::Unreachable { cluster, message }.into(),
+            StoreError::Unavailable(message) | StoreError::NotReadable(message) => {
+                PreflightError::Unreachable { cluster, message }.into()
+            }
             error => ApiError::conflict(format!("{cluster}: {error}")),
         }
     }
