@@ -331,7 +331,8 @@ async fn an_owner_that_applies_nothing_is_lost_despite_heartbeats() {
     let world = TestFleet::start(3, 3).await;
     let load = world.produce(FRESH);
     world.wait_until_replicating().await;
-    tokio::time::sleep(15 * SECOND).await;
+    // The last steps of a new mirror come within a minute.
+    tokio::time::sleep(60 * SECOND).await;
     world.consensus.stop_applying(node(2));
     world.consensus.take_commands();
     tokio::time::sleep(15 * SECOND).await;

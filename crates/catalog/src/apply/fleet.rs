@@ -39,6 +39,7 @@ impl Catalog {
         self.check_not_removed(id)?;
         self.check_may_start(id, &description.name)?;
         self.check_level(&description)?;
+        self.processes.remove(&id);
         self.register_start(id, description);
         Ok(Outcome::Done)
     }
@@ -52,18 +53,19 @@ impl Catalog {
         if self.processes.get(&id).is_some_and(|known| known.contains(&started_at_ms)) {
             return Ok(Outcome::Unchanged);
         }
+        let mut known = self.processes.get(&id).cloned().unwrap_or_default();
         self.record_start(id, description)?;
-        let known = self.processes.entry(id).or_default();
         known.push(started_at_ms);
         known.drain(..known.len().saturating_sub(PROCESSES_KEPT));
+        self.processes.insert(id, known);
         Ok(Outcome::Done)
     }
 
     /// Returns true if a later process of the node has recorded its start after this one. The late command of a process
-    /// that has ended before does not count.
+    /// that has ended before does not count. A node's first process has no entry, because it starts without the catalog.
     pub fn has_later_process(&self, id: NodeId, started_at_ms: i64) -> bool {
-        let recorded = self.processes.get(&id).into_iter().flatten();
-        recorded.skip_while(|start| **start != started_at_ms).any(|start| *start > started_at_ms)
+        let newest_first = self.processes.get(&id).into_iter().flatten().rev();
+        newest_first.take_while(|start| **start != started_at_ms).any(|start| *start > started_at_ms)
     }
 
     /// Checks that the node is a member and that its name is unique. Only the first node of a fleet may start

@@ -557,4 +557,5 @@ fn a_process_starts_once_and_only_a_later_one_replaces_it() {
     // The second is a repeat, and the third is the late command of a process that has crashed.
     let found = [20, 20, 10, 30, 20].map(&mut start);
     assert_eq!(found, [(1, false), (1, false), (2, false), (3, true), (3, true)]);
+    assert!(catalog.has_later_process(TWO, 5), "the first process of a node has no entry");
 }

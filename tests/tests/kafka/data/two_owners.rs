@@ -50,6 +50,8 @@ fn two_owners_lose_and_duplicate_no_record() {
         ))?;
         let mut first = Node::bootstrap("first", scenario.directory())?;
         create_mirror(&first, &east, &west, LINK, TOPIC)?;
+        // A recovery record would stop one of the nodes.
+        first.set_link_configs(LINK, &[("recovery.record.enable", "false")])?;
         let mut rng = scenario.rng();
         // The node is copied after the set-up. Two separate set-ups would create two producer identities.
         let mut reader = RawReader::new(&west.bootstrap())?;

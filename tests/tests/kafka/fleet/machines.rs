@@ -12,7 +12,7 @@ use tests::kafka::client::{own_topic_configs, topic_names, write_keyed};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::groups::{commit_offsets, committed_offsets};
 use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
-use tests::load::create_topic;
+use tests::load::{Load, LoadConfig, create_topic};
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::mirror::{create_mirror, mirrored, wait_caught_up};
 use tests::lockstep::node::Node;
@@ -137,7 +137,7 @@ fn a_password_that_no_longer_works_is_a_risk_while_the_old_sessions_mirror() {
         let east = KafkaCluster::start(KafkaConfig::single("east", directory))?;
         let west = SecuredKafka::start("west", directory)?;
         create_topic(&east.bootstrap(), TOPIC, 1, &[])?;
-        write_keyed(&east.bootstrap(), TOPIC, 0, 3)?;
+        let load = Load::start(&LoadConfig::fresh(&east.bootstrap(), TOPIC, 1, 20, scenario.seed()))?;
         let password = directory.join("password");
         fs::write(&password, SCRAM_USER.1)?;
         let mut node = Node::bootstrap("node-1", directory)?;
@@ -148,14 +148,19 @@ fn a_password_that_no_longer_works_is_a_risk_while_the_old_sessions_mirror() {
             "link create east-west --source east --destination west --topics orders --config mirror.read.only=false",
         )?;
         let describe = |node: &Node| run(node, "link describe east-west -o json");
-        wait_until("the link is protected", LIMIT, || has(&describe(&node)?, &["\"PROTECTED\""]))?;
-        wait_caught_up(&mut node, &east, &west.cluster, (LINK, TOPIC), LIMIT)?;
+        wait_until("the link is protected", LIMIT, || {
+            has(&describe(&node)?, &["\"PROTECTED\"", "\"ACTIVE\""])
+        })?;
+        wait_until("the first record", LIMIT, || {
+            ensure!(mirrored(&mut RawReader::new(&west.cluster.bootstrap())?, TOPIC)? > 0);
+            Ok(())
+        })?;
 
         fs::write(&password, "former-password")?;
         wait_until("the risk", LIMIT, || {
             has(&describe(&node)?, &["\"AT_RISK\"", "a new login to the destination fails"])
         })?;
-        write_keyed(&east.bootstrap(), TOPIC, 0, 3)?;
+        load.stop()?;
         wait_caught_up(&mut node, &east, &west.cluster, (LINK, TOPIC), LIMIT)?;
         fs::write(&password, SCRAM_USER.1)?;
         wait_until("the risk ends", LIMIT, || has(&describe(&node)?, &["\"PROTECTED\""]))
