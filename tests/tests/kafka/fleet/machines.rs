@@ -26,7 +26,7 @@ const LINK: &str = "east-west";
 const TOPIC: &str = "orders";
 const READER: &str = "ALLOW User:audit READ TOPIC LITERAL orders *";
 const LIMIT: Duration = Duration::from_secs(90);
-/// Every sync of a restored node would have run by then.
+/// Every task of a link runs within this time.
 const ROUNDS: Duration = Duration::from_secs(10);
 
 fn with_acls(name: &str, directory: &Path) -> Result<KafkaCluster> {
@@ -156,6 +156,8 @@ fn a_password_that_no_longer_works_is_a_risk_while_the_old_sessions_mirror() {
             Ok(())
         })?;
 
+        // Every task of the link has opened its connections by then.
+        sleep(ROUNDS);
         fs::write(&password, "former-password")?;
         wait_until("the risk", LIMIT, || {
             has(&describe(&node)?, &["\"AT_RISK\"", "a new login to the destination fails"])
