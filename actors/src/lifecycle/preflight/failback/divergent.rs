@@ -68,12 +68,12 @@ pub fn read<'a>(
             let ends = offsets::log_ends(&connection, &at.topic, at.partition, leader_epoch).await?;
             let offset = from.max(ends.start_offset);
             if offset >= ends.high_watermark {
-                return Ok(ExportedRecordPage {
+                return Ok(Ok(ExportedRecordPage {
                     records: Vec::new(),
                     next_offset: offset,
                     high_watermark: ends.high_watermark,
                     partitions,
-                });
+                }));
             }
             let position =
                 FetchPosition { topic_id: topic.topic_id, offset, leader_epoch: -1, bytes_max: None };
@@ -86,15 +86,25 @@ pub fn read<'a>(
                 let what = format!("Fetch of {}[{partition}] at offset {offset}", at.topic);
                 return Err(Error::Broker { what, code });
             }
-            let found = records(&fetched.records, offset, is_stable.then_some(fetched.aborted));
-            let found = found.map(|page| ExportedRecordPage {
+            let page = match records(&fetched.records, offset, is_stable.then_some(fetched.aborted)) {
+                Ok(page) if page.next_offset == offset => {
+                    // An empty page would make the caller repeat the same read forever.
+                    let reason = format!("no intact batch at offset {offset}");
+                    return Err(Error::Protocol { address: connection.address().to_owned(), reason });
+                }
+                page => page,
+            };
+            Ok(page.map(|page| ExportedRecordPage {
                 high_watermark: ends.high_watermark,
                 partitions,
                 ..page
-            });
-            found.map_err(|reason| Error::Protocol { address: connection.address().to_owned(), reason })
+            }))
         };
-        read.await.map_err(|error| unreachable(&name, &error))
+        let decoded = read.await.map_err(|error| unreachable(&name, &error))?;
+        decoded.map_err(|why| PreflightError::Invalid {
+            field: format!("{}[{partition}]", at.topic),
+            message: why,
+        })
     })
 }
 
@@ -102,7 +112,7 @@ pub fn read<'a>(
 /// an open transaction, where brokers do not list the aborted ones.
 ///
 /// # Errors
-/// Returns the reason if a batch cannot be decoded or the data holds no batch at or after `from`.
+/// Returns the reason if a batch cannot be decoded. The page ends at `from` if the data has no later batch.
 fn records(
     fetched: &bytes::Bytes,
     from: i64,
@@ -122,9 +132,15 @@ fn records(
             Role::Plain | Role::CommitMarker | Role::AbortMarker => None,
         };
         if !batch.header.is_control() {
-            let plain = decompress(&batch)?;
-            for record in Records::new(&batch.header, &plain)? {
-                let record = record?;
+            let undecodable = |why: String| {
+                format!(
+                    "the batch at offset {} can never be exported, so read it with a Kafka consumer: {why}",
+                    batch.header.base_offset
+                )
+            };
+            let plain = decompress(&batch).map_err(undecodable)?;
+            for record in Records::new(&batch.header, &plain).map_err(undecodable)? {
+                let record = record.map_err(undecodable)?;
                 if record.offset < page.next_offset {
                     continue;
                 }
@@ -146,10 +162,7 @@ fn records(
         }
         page.next_offset = batch.header.next_offset();
     }
-    match page.next_offset > from {
-        true => Ok(page),
-        false => Err(format!("no intact batch at offset {from}")),
-    }
+    Ok(page)
 }
 
 #[cfg(test)]
@@ -202,7 +215,16 @@ mod tests {
         let first = &read.records[0];
         assert_eq!((first.timestamp_ms, &first.transaction), (7, &None));
         assert_eq!(first.headers[0].0, b"__lockstep.filler");
-        records(&fetched(&[20]), 30, None)
-            .expect_err("an empty page would make the caller repeat the same read forever");
+        assert_eq!(records(&fetched(&[20]), 30, None).expect("readable").next_offset, 30);
+    }
+
+    #[test]
+    fn a_batch_that_cannot_be_decompressed_is_named_by_its_offset() {
+        const GZIP: u8 = 1;
+        let mut batch = fetched(&[20]).to_vec();
+        batch[22] |= GZIP;
+        test_client::batch::update_checksum(&mut batch);
+        let why = records(&batch.into(), 20, None).expect_err("no gzip data");
+        assert!(why.starts_with("the batch at offset 20 can never be exported"), "{why}");
     }
 }
