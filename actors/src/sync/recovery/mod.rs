@@ -181,7 +181,9 @@ async fn is_stored(context: &LinkContext, link: &Link, bytes: &[u8]) -> Result<b
 async fn is_stamped(context: &LinkContext, link: &Link) -> Result<bool, StoreError> {
     let last = LastChange::Stamped { generation: link.ownership.generation, stamp_ms: link.stamps.last_ms };
     Ok(link.stamps.expects_record
-        && recovery_store::standing(context.clusters.destination(), &link.id, OWNERSHIP).await?.last_change?
+        && recovery_store::standing(context.clusters.destination(), &link.id, OWNERSHIP, &mut None)
+            .await?
+            .last_change?
             == last)
 }
 

@@ -37,6 +37,8 @@ const RETRY_WAIT: Duration = Duration::from_millis(250);
 pub struct Readings {
     /// The start of the last reading that found no takeover.
     owned_at: Option<Duration>,
+    /// The log end of the records at that reading.
+    granted_at_end: Option<i64>,
     pub taken: Option<Takeover>,
     /// What the last reading holds against this node's catalog, which may only lag behind its fleet's.
     pub doubt: Option<Outdated>,
@@ -160,8 +162,9 @@ impl Ownership {
         let (began_at, expects_record) = (self.clock.now(), self.stamps.of(&self.link).expects_record);
         let has_owned = self.stamps.has_owned(&self.link);
         let stamp_wait = if has_owned { RECHECK_WAIT } else { OWNERSHIP };
-        let found =
-            timeout(OWNERSHIP, recovery_store::standing(&self.destination, &self.link, stamp_wait)).await;
+        let mut seen_end = known.granted_at_end.filter(|_| has_owned);
+        let reading = recovery_store::standing(&self.destination, &self.link, stamp_wait, &mut seen_end);
+        let found = timeout(OWNERSHIP, reading).await;
         let mut found =
             found.unwrap_or_else(|_| Err(StoreError::Unavailable("the destination is too slow".into())));
         if let Ok(Standing { last_change: unread @ Err(_), .. }) = &mut found
@@ -171,8 +174,10 @@ impl Ownership {
         }
         // The reading may have missed a record that was first written meanwhile, or may have seen a later stamp.
         let stamps = RecordStamps { expects_record, ..self.stamps.of(&self.link) };
-        self.readings.lock().record(self.generation, stamps, began_at, found);
-        if self.is_held() {
+        let mut readings = self.readings.lock();
+        readings.record(self.generation, stamps, began_at, found);
+        if readings.owned_at == Some(began_at) {
+            readings.granted_at_end = seen_end;
             self.stamps.note_ownership(&self.link);
         }
     }

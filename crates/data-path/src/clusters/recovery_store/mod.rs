@@ -10,7 +10,7 @@ mod topic;
 use std::ops::Range;
 use std::time::Duration;
 
-use catalog::ownership::{LinkOwnership, Outdated, Takeover, recorded_link};
+use catalog::ownership::{LinkOwnership, Takeover, recorded_link};
 use catalog::{Link, LinkId};
 use futures_util::future::BoxFuture;
 use kafka::Client;
@@ -105,12 +105,6 @@ pub fn write<'a>(
         // The log end is read before the claims, so that no version of a later generation has a lower one.
         let former = topic.offsets(RECORDS).await?;
         let claimed = check_not_taken(&topic, generation).await?;
-        if let Ok(change) = within(RECHECK_WAIT, last_change(&topic, former.clone())).await
-            && let Some(newer @ Outdated::NewerRecord { .. }) = change.evidence(generation)
-            && link.stamps.is_contradicted_by(newer)
-        {
-            return Err(StoreError::Unavailable(newer.cause().into()));
-        }
         if claimed < generation {
             // The claim was deleted with an earlier topic, and the old fleet may not have seen it.
             let claim = layout::encode_claim(Takeover { generation, at_ms: now_ms });
@@ -182,12 +176,24 @@ pub struct Standing {
     pub last_change: Result<LastChange, StoreError>,
 }
 
-/// `stamp_wait` limits the time for the last change.
-pub fn standing<'a>(client: &'a Client, link: &'a LinkId, stamp_wait: Duration) -> StoreFuture<'a, Standing> {
+/// `stamp_wait` limits the time for the last change. `seen_end` gets the log end of the records. If it has that already,
+/// nothing is fetched, and the last change is unknown.
+pub fn standing<'a>(
+    client: &'a Client,
+    link: &'a LinkId,
+    stamp_wait: Duration,
+    seen_end: &'a mut Option<i64>,
+) -> StoreFuture<'a, Standing> {
     Box::pin(async move {
         match RecoveryTopic::find(client, link).await? {
             Some(topic) if topic.can_hold_claims() => {
-                let change = async { last_change(&topic, topic.offsets(RECORDS).await?).await };
+                let change = async {
+                    let offsets = topic.offsets(RECORDS).await?;
+                    match seen_end.replace(offsets.end) == Some(offsets.end) {
+                        true => Ok(LastChange::Unknown),
+                        false => last_change(&topic, offsets).await,
+                    }
+                };
                 let (claim, last_change) =
                     tokio::join!(biased; winning_claim(&topic), within(stamp_wait, change));
                 Ok(Standing { takeover: claim?.map(|claim| claim.takeover), last_change })

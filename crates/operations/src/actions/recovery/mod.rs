@@ -143,7 +143,9 @@ pub(super) fn check_not_taken<'a>(
 ) -> BoxFuture<'a, ApiResult<()>> {
     Box::pin(async move {
         let records = Records::at(api, find_cluster(catalog, &link.destination)?)?;
-        let reading = recovery_store::standing(&records.client, &link.id, recovery_store::RECHECK_WAIT);
+        let seen_end = &mut None;
+        let reading =
+            recovery_store::standing(&records.client, &link.id, recovery_store::RECHECK_WAIT, seen_end);
         let Ok(Ok(standing)) = tokio::time::timeout(CLAIMS_TIMEOUT, reading).await else { return Ok(()) };
         let generation = link.ownership.generation;
         let mut found = link.clone();
