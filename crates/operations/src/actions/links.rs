@@ -31,6 +31,8 @@ pub struct CreateOptions {
     pub should_probe: bool,
     /// Creates only this cluster's half of a BIDIRECTIONAL link.
     pub half: bool,
+    /// True for the link of `check`, which describes a recorded link instead of being refused by it.
+    pub is_survey: bool,
     pub dialect: Dialect,
 }
 
@@ -58,7 +60,7 @@ pub(crate) fn submit<'a>(
     has_plan: bool,
 ) -> BoxFuture<'a, ApiResult<Resource<LinkRow>>> {
     Box::pin(async move {
-        let CreateOptions { validate_only, should_probe, half, dialect } = options;
+        let CreateOptions { validate_only, should_probe, half, is_survey, dialect } = options;
         let left_out =
             api.caller.leave_out_tolerated(&mut body.configs, |entry| (&*entry.name, &*entry.value));
         api.caller.require_link_keys(body.configs.iter().map(|entry| entry.name.as_str()))?;
@@ -141,7 +143,7 @@ pub(crate) fn submit<'a>(
         selected
             .warnings
             .extend(schema_sync::check_link(api, &applied.catalog, None, &link, should_probe).await?);
-        if should_probe && link.keeps_record() {
+        if should_probe && !is_survey && link.keeps_record() {
             selected
                 .warnings
                 .extend(Box::pin(super::recovery::predecessor::check(api, &applied.catalog, &link)).await?);

@@ -97,8 +97,13 @@ async fn add_link(api: &Api, request: &Request, survey: &mut Survey) -> Result<(
         selection: Some(request.selection.clone()),
         ..CreateLinkRequest::default()
     };
-    let options =
-        CreateOptions { validate_only: false, should_probe: true, half: false, dialect: Dialect::Lockstep };
+    let options = CreateOptions {
+        validate_only: false,
+        should_probe: true,
+        half: false,
+        is_survey: true,
+        dialect: Dialect::Lockstep,
+    };
     let created =
         links::submit(api, &request.destination.name, Some(&request.link), body, options, false).await;
     survey.warnings = created.map_err(|error| error.message)?.body.warnings;

@@ -31,7 +31,13 @@ pub struct CreateQuery {
 impl CreateQuery {
     pub fn options(&self, dialect: Dialect) -> CreateOptions {
         let should_probe = self.validate_link.unwrap_or(true);
-        CreateOptions { validate_only: self.validate_only, should_probe, half: self.half, dialect }
+        CreateOptions {
+            validate_only: self.validate_only,
+            should_probe,
+            half: self.half,
+            is_survey: false,
+            dialect,
+        }
     }
 }
 
