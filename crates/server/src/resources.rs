@@ -1,4 +1,4 @@
-//! Watches the disk space and the file descriptors of this node. Mirroring needs neither, but a failover does.
+//! Watches the disk space and the file descriptors of this node. A failover needs both.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

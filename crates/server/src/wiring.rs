@@ -241,7 +241,7 @@ impl Wiring {
     /// Each step has a time limit. Cutting a step short is safe, because the result is the same as after a
     /// crash.
     pub async fn shut_down(&self, stop: &watch::Sender<bool>, servers: Vec<JoinHandle<()>>) {
-        // The node's partitions belong to its later process, which must not hand them over.
+        // If a later process has replaced this one, the partitions are that process's, so this one hands none over.
         if let Some(engine) = self.engine.get()
             && !match self.clone_failure() {
                 Some(_) => engine.stop(ENGINE_STOP_MAX).await,

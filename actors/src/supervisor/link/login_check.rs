@@ -1,4 +1,4 @@
-//! Logs in anew to both clusters. A broker keeps the sessions of a changed password, so the link's own connections work
+//! Logs in again to both clusters. A broker keeps the sessions of a changed password, so the link's own connections work
 //! until a failover needs a new one.
 
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 //!
 //! No record has a key, and each value starts with a byte for its kind. A claim continues with its generation and its time
 //! (8 bytes each). A fragment of a recovery record continues with its [`Version`] (32), its index (4) and its content.
-//! A stamp follows the fragments, and has the same fields as a claim. A record of zero bytes replaces a removed record in a topic that cannot be trimmed.
+//! A stamp follows the fragments, and has the same fields as a claim. A record of zero bytes replaces a removed record in
+//! a topic that cannot be trimmed.
 
 use std::collections::BTreeMap;
 
