@@ -150,6 +150,8 @@ enum Command {
     Waves(Runs),
     /// Recover a link from a fleet that is not dead, each run in its own process
     TwoFleets(Runs),
+    /// Clone, restore, stall or slow one machine of a fleet, each run in its own process
+    Machines(Runs),
     /// Run an application over a link with ordered offsets, each run in its own process
     Ordered(Runs),
     /// Run an exactly-once application over a link with consistent cuts, each run in its own process
@@ -207,6 +209,12 @@ fn main() -> ExitCode {
         Command::SkippedHistory(runs) => runner::reserved::run(
             "skipped history",
             scenarios::round_trip::skipped_history::seed_of,
+            &runs,
+            processors(),
+        ),
+        Command::Machines(runs) => runner::reserved::run(
+            "disturbed machine",
+            runner::two_fleets::machines_seed_of,
             &runs,
             processors(),
         ),

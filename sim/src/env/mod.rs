@@ -7,5 +7,6 @@ pub(crate) mod network;
 pub(crate) mod peer_network;
 pub(crate) mod relays;
 pub(crate) mod rng;
+pub(crate) mod stall;
 pub(crate) mod tap;
 pub(crate) mod time;

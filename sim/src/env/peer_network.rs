@@ -15,6 +15,7 @@ use peers::join::{Admitted, Channel, Joiner};
 use peers::token::SHARED;
 use runtime::stream::BoxedStream;
 use server::peering::join_handler::JoinHandler;
+use test_client::Bandwidth;
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::env::rng::SharedRng;
@@ -42,13 +43,14 @@ pub fn authority() -> fleet::Authority {
     fleet::Authority { certificate: (*b"certificate").into(), key: (*b"key").into() }
 }
 
-pub struct PeerDial(pub SharedRng);
+pub struct PeerDial(pub SharedRng, pub Bandwidth);
 
 impl Dial for PeerDial {
     fn dial(&self, address: Arc<str>) -> DialFuture {
+        let line = self.1.clone();
         Box::pin(async move {
             let stream = TcpStream::connect(&*address).await?;
-            Ok(Box::new(stream) as BoxedStream)
+            Ok(Box::new(line.limit(stream)) as BoxedStream)
         })
     }
 
@@ -57,13 +59,13 @@ impl Dial for PeerDial {
     }
 }
 
-pub struct SimPeerListener(TcpListener);
+pub struct SimPeerListener(TcpListener, Bandwidth);
 
 impl SimPeerListener {
     /// # Errors
     /// Returns an error if turmoil cannot bind the port.
-    pub async fn bind() -> io::Result<Self> {
-        Ok(Self(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?))
+    pub async fn bind(line: Bandwidth) -> io::Result<Self> {
+        Ok(Self(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?, line))
     }
 }
 
@@ -71,7 +73,7 @@ impl Listen for SimPeerListener {
     fn accept(&mut self) -> AcceptFuture<'_> {
         Box::pin(async move {
             let (stream, from) = self.0.accept().await?;
-            Ok(Accepted { stream: Box::new(stream), from: from.to_string() })
+            Ok(Accepted { stream: Box::new(self.1.limit(stream)), from: from.to_string() })
         })
     }
 }

@@ -30,6 +30,7 @@ use crate::env::disk::{Disk, DiskHandle};
 use crate::env::network::SimDial;
 use crate::env::peer_network::{self, PeerDial, SimPeerListener};
 use crate::env::rng::SharedRng;
+use crate::env::stall::Stall;
 use crate::env::time::MachineClock;
 use crate::faults::epoch_exhaustion;
 use crate::hosts::node_api::{self, SimApiListener};
@@ -50,6 +51,10 @@ pub struct NodeHost {
     pub clock: MachineClock,
     /// Limits the node's direct connections to brokers.
     pub bandwidth: Bandwidth,
+    /// Limits the node's connections to its peers.
+    pub peer_bandwidth: Bandwidth,
+    /// Stops the node's coordinator and its heartbeats, but not Raft.
+    pub stall: Stall,
     pub rng: SharedRng,
     pub checker: Checker,
     pub operator: Arc<dyn RemovalScheduler>,
@@ -118,6 +123,8 @@ impl NodeHost {
             uses_up_fill_ids,
             relay,
             bandwidth: Bandwidth::default(),
+            peer_bandwidth: Bandwidth::default(),
+            stall: Stall::default(),
             founded: AtomicBool::new(false),
             joins: AtomicBool::new(place > 0),
             membership: Arc::default(),
@@ -146,7 +153,8 @@ impl NodeHost {
 
     async fn run_process(&self, disk_handle: &DiskHandle) -> turmoil::Result {
         let mut stopping = self.stop.subscribe();
-        let (http, listener) = (SimApiListener::bind().await?, SimPeerListener::bind().await?);
+        let (http, listener) =
+            (SimApiListener::bind().await?, SimPeerListener::bind(self.peer_bandwidth.clone()).await?);
         let peers = DeferredTransport::default();
         let consensus = self.open(disk_handle, &peers).await?;
         let node = consensus.node_id();
@@ -180,7 +188,8 @@ impl NodeHost {
             tracing::info!("node: data plane runs");
             let registry = Some(engine.status_registry().clone());
             self.set_view(Some(NodeHandle { registry, ..view }));
-            let member = wiring.spawn_member(&engine);
+            let member =
+                wiring.critical.spawn("FleetMember", self.stall.clone().run(engine.member().clone().run()));
             wiring.spawn_watchdog(&engine, &tokio::runtime::Handle::current());
             Ok::<_, anyhow::Error>((transport, member))
         };
@@ -263,7 +272,7 @@ impl NodeHost {
             level: fleet::LEVEL,
             version: "simulated".into(),
         };
-        let peer_dial = Arc::new(PeerDial(self.rng.clone()));
+        let peer_dial = Arc::new(PeerDial(self.rng.clone(), self.peer_bandwidth.clone()));
         let is_founded = consensus.watch().borrow().catalog.fleet.id.is_some();
         let let_in = self.membership.lock().clone();
         let is_member = is_founded || let_in.is_some();

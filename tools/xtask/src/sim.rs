@@ -34,11 +34,12 @@ const RUN_LIMIT: Duration = Duration::from_secs(90 * 60);
 pub const FULL_SEEDS: [&str; 4] = ["replay", "meta --seed=9", "seeds --seed=14 --count=25", SCRIPTS];
 /// The full check's runs of single features. The first three runs of a profile are its scripts and a run with random
 /// faults.
-pub const FULL_FEATURES: [&str; 14] = [
+pub const FULL_FEATURES: [&str; 15] = [
     "profiles --count=3",
     "relays --count=12",
     "relays --first=12 --count=1 --twice",
     "two-fleets --count=10",
+    "machines --count=12",
     "round-trips --count=4",
     "round-trips --first=4 --count=1 --twice",
     "skipped-history --count=4",
@@ -86,6 +87,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("profiles --first={seed} --count=12"),
         format!("relays --first={seed} --count=100"),
         format!("two-fleets --first={seed} --count=40"),
+        format!("machines --first={seed} --count=40"),
         format!("round-trips --first={seed} --count=40"),
         format!("skipped-history --first={seed} --count=40"),
         format!("waves --first={seed} --count=30"),

@@ -1,7 +1,9 @@
 //! Runs in which a second fleet recovers a link from a fleet that is not dead (ADR 31). They have a world of their own,
-//! because the other invariants follow one catalog.
+//! because the other invariants follow one catalog. The runs of `machines` share it, and use the second fleet's host for
+//! a clone.
 
 mod clusters;
+mod machines;
 mod script;
 
 use std::ops::Range;
@@ -23,15 +25,21 @@ use crate::runner::seed::Steps;
 use crate::runner::world::network;
 use crate::scenarios::options::SimOptions;
 use clusters::Clusters;
+use machines::Order;
 use script::{Script, link_of};
 
 pub const SEEDS: Range<u64> = 21_000_000_000..22_000_000_000;
+const RUNS_PER_MODE: u64 = (SEEDS.end - SEEDS.start) / 2;
 const OLD_NODES: usize = 3;
 /// Every step of the script has a shorter limit of its own.
 const RUN_LIMIT: Duration = Duration::from_secs(900);
 
 pub fn seed_of(run: u64) -> u64 {
-    SEEDS.start + run % (SEEDS.end - SEEDS.start)
+    SEEDS.start + run % RUNS_PER_MODE
+}
+
+pub fn machines_seed_of(run: u64) -> u64 {
+    seed_of(run) + RUNS_PER_MODE
 }
 
 struct NoRemovals;
@@ -64,12 +72,13 @@ impl TwoFleets {
         }
         let old = start_fleet(&mut sim, &options, &time, &HOSTS[..OLD_NODES]);
         let new = start_fleet(&mut sim, &options, &time, &HOSTS[OLD_NODES..=OLD_NODES]).remove(0);
-        let script = Script { run: seed - SEEDS.start, clusters, old, new };
+        let script = Script { run: seed - SEEDS.start, clusters, old, new, orders: Arc::default() };
         let played = script.clone();
-        sim.client(
-            OPERATOR_HOST,
-            async move { played.play().await.map_err(|error| format!("{error:#}").into()) },
-        );
+        sim.client(OPERATOR_HOST, async move {
+            let result =
+                if played.run < RUNS_PER_MODE { played.play().await } else { played.disturb_machine().await };
+            result.map_err(|error| format!("{error:#}").into())
+        });
         Self { sim, time, script, is_old_fleet_down: false }
     }
 
@@ -77,14 +86,18 @@ impl TwoFleets {
         self.is_old_fleet_down = !self.is_old_fleet_down;
         for host in &self.script.old {
             if self.is_old_fleet_down {
-                host.disk.crash(Crash::Kill);
-                self.sim.crash(host.name);
-                host.end();
+                kill(&mut self.sim, host);
             } else {
                 self.sim.bounce(host.name);
             }
         }
     }
+}
+
+fn kill(sim: &mut Sim<'_>, host: &NodeHost) {
+    host.disk.crash(Crash::Kill);
+    sim.crash(host.name);
+    host.end();
 }
 
 fn start_fleet(
@@ -116,11 +129,23 @@ impl Steps for TwoFleets {
         if is_down != self.is_old_fleet_down {
             self.switch_old_fleet();
         }
+        for order in std::mem::take(&mut *self.script.orders.lock()) {
+            match order {
+                Order::Kill(host) => kill(&mut self.sim, &host),
+                Order::StartFrom(host, snapshot) => {
+                    kill(&mut self.sim, &host);
+                    host.replace(true);
+                    host.disk.restore(snapshot);
+                    self.sim.bounce(host.name);
+                }
+                Order::Delay(one, other, delay) => self.sim.set_link_latency(one, other, delay),
+            }
+        }
         self.time.step_begins();
         let stepped = self.sim.step();
         self.time.step_ends(self.sim.elapsed());
         let mut invariant = self.script.clusters.invariant.lock();
-        invariant.is_recovered |= link_of(&self.script.new).is_some();
+        invariant.is_recovered |= self.script.run < RUNS_PER_MODE && link_of(&self.script.new).is_some();
         if let Some(violation) = invariant.violation.take() {
             bail!(violation);
         }

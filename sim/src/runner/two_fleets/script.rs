@@ -23,11 +23,11 @@ use crate::scenarios::options::EVERY_GROUP;
 use crate::scenarios::scripted::stage::{wait_for, wait_until};
 use crate::workload::acl_admin::EVERY_ACL;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The limit of each step. An idle fleet needs a minute to notice a takeover.
-const LIMIT: Duration = Duration::from_secs(90);
+pub(super) const LIMIT: Duration = Duration::from_secs(90);
 /// The brokers do not deduplicate records of this age.
-const OLD_RECORDS_MS: i64 = 2 * 86_400_000;
+pub(super) const OLD_RECORDS_MS: i64 = 2 * 86_400_000;
 /// A plan can be out of date when it gets its consent, because the old fleet still writes the record.
 const RECOVERIES_MAX: usize = 3;
 /// Of this many runs, the last two set the old fleet back to a snapshot.
@@ -53,6 +53,7 @@ pub struct Script {
     pub clusters: Clusters,
     pub old: Vec<Arc<NodeHost>>,
     pub new: Arc<NodeHost>,
+    pub orders: Arc<parking_lot::Mutex<Vec<super::machines::Order>>>,
 }
 
 pub fn link_of(host: &NodeHost) -> Option<Arc<Link>> {
@@ -60,7 +61,7 @@ pub fn link_of(host: &NodeHost) -> Option<Arc<Link>> {
     applied.catalog.links.values().next().cloned()
 }
 
-async fn send(host: &NodeHost, request: ApiRequest) -> Result<Value> {
+pub(super) async fn send(host: &NodeHost, request: ApiRequest) -> Result<Value> {
     tracing::info!("operator: {}: {request}", host.name);
     match http::send(host.name, &request).await {
         Ok(response) if response.status < 300 => Ok(response.body),
@@ -72,7 +73,7 @@ fn configs(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
     entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn records(embedded: &SimCluster, partition: i32) -> Vec<(i64, Vec<u8>)> {
+pub(super) fn records(embedded: &SimCluster, partition: i32) -> Vec<(i64, Vec<u8>)> {
     embedded.cluster.with(|state| keys(state, TOPIC, partition, 0))
 }
 
@@ -112,7 +113,7 @@ impl Script {
         self.check_mirror(resumes).await
     }
 
-    async fn start_link(&self) -> Result<Arc<Link>> {
+    pub(super) async fn start_link(&self) -> Result<Arc<Link>> {
         let runs = |host: &Arc<NodeHost>| host.view().is_some_and(|view| view.registry.is_some());
         wait_until("both fleets", LIMIT, || self.old.iter().chain([&self.new]).all(runs)).await?;
         let old = &self.old[0];
@@ -250,6 +251,11 @@ impl Script {
         } else {
             wait_until("the failover", LIMIT, || status() == Some(MirrorStatus::Stopped)).await?;
         }
+        self.check_copy()
+    }
+
+    pub(super) fn check_copy(&self) -> Result<()> {
+        let Clusters { source, destination, .. } = &self.clusters;
         for partition in 0..PARTITIONS {
             let copied = records(destination, partition);
             ensure!(
