@@ -18,7 +18,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka::api::acls::{self, Acl, AclQuery};
 use kafka::net::connection::Gate;
-use kafka::{Client, Error};
+use kafka::{Client, Connection, Error};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::AclWrite;
@@ -141,12 +141,26 @@ async fn ask_after(pause: Duration, client: &Client, broker: i32, acl: &Acl) -> 
 }
 
 pub(super) async fn lists(client: &Client, broker: i32, acl: &Acl) -> Result<bool, Error> {
+    is_listed(&client.acl_connection(broker).await?, acl).await
+}
+
+/// Waits until the broker lists the `last` of many new ACLs. The next round would otherwise create them all again.
+pub(super) async fn after_bulk(connection: &Connection, last: &Acl) {
+    let listed = async {
+        while matches!(is_listed(connection, last).await, Ok(false)) {
+            sleep(PAUSE_MAX).await;
+        }
+    };
+    // A repeated creation is harmless.
+    let _ = timeout(LIMIT, listed).await;
+}
+
+async fn is_listed(connection: &Connection, acl: &Acl) -> Result<bool, Error> {
     let query = AclQuery {
         resource_type: Some(acl.resource_type),
         covering: Some(acl.resource_name.clone()),
         principal: Some(acl.principal.clone()),
         permission: Some(acl.permission),
     };
-    let connection = client.acl_connection(broker).await?;
-    Ok(acls::describe_matching(&connection, &query).await?.acls.contains(acl))
+    Ok(acls::describe_matching(connection, &query).await?.acls.contains(acl))
 }

@@ -31,7 +31,7 @@ use super::patterns::PatternUpkeep;
 use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, read_with_rules};
 use super::read_only::{hiding, readers};
 use super::writer::{AclWriter, record_changes, rejections};
-use super::{ACLS_PER_REQUEST, AclSync, subject};
+use super::{ACLS_PER_REQUEST, AclSync, read_back, subject};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 
@@ -150,6 +150,7 @@ impl AclSync {
             connection,
             recorded,
             stopped,
+            last_of_bulk: None,
             state: sync_state,
             found,
         }
@@ -298,6 +299,8 @@ struct RoundWrites<'a> {
     recorded: RecordedAcls,
     /// The topics that had stopped when the plan was made.
     stopped: Topics,
+    /// The last ACL of a creation that took several requests.
+    last_of_bulk: Option<Acl>,
     state: &'a mut AclSyncState,
     found: &'a mut Vec<Problem>,
 }
@@ -323,6 +326,9 @@ impl RoundWrites<'_> {
             |needed: &BTreeSet<Acl>| copies.as_ref().is_ok_and(|copies| needed.is_subset(copies));
         deletions.retain(|acl| plan.replaced.get(acl).is_none_or(is_replaced));
         let deleted = self.delete(&deletions).await;
+        if let Some(last) = &self.last_of_bulk {
+            Box::pin(read_back::after_bulk(&self.connection, last)).await;
+        }
         created.and(copies).and(deleted)
     }
 
@@ -369,6 +375,9 @@ impl RoundWrites<'_> {
         let (acls, mut written) = (acls.into_iter().collect::<Vec<_>>(), BTreeSet::new());
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
             written.extend(self.create_chunk(chunk, replace).await?);
+        }
+        if written.len() > ACLS_PER_REQUEST {
+            self.last_of_bulk = written.last().cloned();
         }
         Ok(written)
     }

@@ -277,3 +277,19 @@ async fn a_revoked_acl_is_kept_while_another_link_has_it() {
     }
     assert_eq!((world.recorded(), world.destination.acls()), (vec![], acls(&[READ])));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_round_that_has_created_many_acls_waits_until_the_broker_lists_them() {
+    let grants =
+        Vec::from_iter((0..1_500).map(|user| format!("ALLOW User:{user} READ TOPIC LITERAL orders *")));
+    let mut world = world(1, &[]);
+    world.source.set(&texts(&grants));
+    world.destination.hide(1, &texts(&grants));
+    let destination = world.destination.clone();
+    let catch_up = async {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        destination.hide(1, &[]);
+    };
+    tokio::join!(world.settle(), catch_up);
+    assert_eq!(destination.request_count(1, ApiKey::CreateAcls), 2);
+}
