@@ -80,6 +80,7 @@ pub struct Engine {
     port: Arc<dyn CatalogPort>,
     member: FleetMember,
     status_registry: Arc<StatusRegistry>,
+    pub memory: NodeMemory,
     reconciler: ActorRef<ReconcilerMessage>,
     critical: CriticalTasks,
 }
@@ -128,25 +129,26 @@ impl Engine {
         MEMORY_MAX.series([]).set(credit.node_bytes_max as f64);
         // Prometheus sees the first increase of a counter only if the counter was 0 before.
         MISSED_DELETIONS.series([]).increment(0);
+        let memory = NodeMemory::new(credit);
         let node_context = NodeContext {
             node: port.node(),
             catalog: port.clone(),
             status_registry: status_registry.clone(),
+            stamps: KnownStamps::for_process(port.clone(), wall.now_ms()),
             clock: wall,
             dial,
             lease,
             releases: Arc::default(),
-            credit: NodeMemory::new(credit),
+            credit: memory.clone(),
             governors: Arc::default(),
             reports: Default::default(),
-            stamps: KnownStamps::for_links(port.clone()),
             started_at: Instant::now(),
         };
         let critical = CriticalTasks::default();
         let (guardian, _) = Actor::spawn(None, Guardian(critical.clone()), ()).await?;
         let (reconciler, _) =
             Actor::spawn_linked(None, Reconciler, node_context, guardian.get_cell()).await?;
-        Ok(Self { port, member, status_registry, reconciler, critical })
+        Ok(Self { port, member, status_registry, memory, reconciler, critical })
     }
 
     /// Returns the reason if the root actor has panicked. Nothing is mirrored from then on, and the node must exit.

@@ -31,6 +31,7 @@ mod problem;
 mod protection;
 mod recovery;
 mod relays;
+mod repair;
 mod replay;
 mod rescue;
 mod schemas;
@@ -92,6 +93,7 @@ pub use problem::{Problem, ProblemKind, Subject};
 pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use recovery::{RecoverLink, RecoveryPlan, RecoveryRecordRow, RecoveryRecords};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
+pub use repair::{RepairPartitions, RepairedPartition, RepairedPartitions};
 pub use replay::{
     DigestRecords, ExportedRecord, RecordDigest, RecordDigests, ReplayCounts, ReplayLimits, ReplayRecords,
     ReplayedRecords,

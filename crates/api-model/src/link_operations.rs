@@ -269,9 +269,12 @@ pub struct OperationSummary {
     pub started_at: Option<String>,
     #[schema(required = true)]
     pub ended_at: Option<String>,
-    /// True while a running promotion refuses the producers at the source.
+    /// True from the time at which a running promotion orders the block of the producers at the source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocks_writes: bool,
+    /// True while an ordered write block is not in place, so that producers may still write.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_block_pending: bool,
     /// The time at which the block timeout cancels the promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancels_at: Option<String>,

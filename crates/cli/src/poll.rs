@@ -24,6 +24,12 @@ pub fn pause_after(poll_time: Duration) -> Duration {
     (poll_time * PAUSE_PER_POLL_TIME).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
+/// The failure of a wait whose last poll has reached no node.
+pub fn unknown_outcome() -> Failure {
+    Failure::new("the wait has ended while no node responded, so the outcome is unknown")
+        .hint("check that a node runs, and repeat the command to follow the work")
+}
+
 /// Work that runs in the fleet, as the last poll has shown it.
 pub trait Awaited {
     /// Asks a node for the progress.
@@ -58,9 +64,7 @@ impl Poller {
             self.poll(work)?;
         }
         if self.is_in_outage {
-            let message = "the wait has ended while no node responded, so the outcome is unknown";
-            return Err(Failure::new(message)
-                .hint("check that a node runs, and repeat the command to follow the work"));
+            return Err(unknown_outcome());
         }
         Ok(())
     }

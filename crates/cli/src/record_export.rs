@@ -182,6 +182,25 @@ mod tests {
         assert_eq!(directory.path().read_dir().expect("a directory").count(), 6);
     }
 
+    #[test]
+    fn an_export_that_fails_leaves_no_file() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let client = &Client::new(&[crate::client::tests::node("409 Conflict", "{}")]);
+        let link = &LinkName { name: "east-west".into(), destination: "west".into() };
+        let partition = DivergentPartition {
+            partition: 0,
+            log_start_offset: 0,
+            mirrored_start_offset: 0,
+            mirrored_end_offset: 0,
+            log_end_offset: 1,
+        };
+        let export = RecordExport { client, link, side: ExportSide::Destination };
+        export
+            .write_file(&[("t".into(), vec![partition])], &directory.path().join("t.jsonl"))
+            .expect_err("refused");
+        assert_eq!(directory.path().read_dir().expect("a directory").count(), 0);
+    }
+
     /// Users' scripts read these lines.
     #[test]
     fn an_exported_line_is_unchanged() {

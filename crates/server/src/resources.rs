@@ -38,15 +38,16 @@ pub async fn watch(node: NodeId, data_dir: PathBuf, registry: Arc<StatusRegistry
 
 fn disk_shortage(directory: &Path) -> Option<String> {
     match rustix::fs::statvfs(directory) {
-        // A file system without a fixed size reports no blocks.
-        Ok(disk) => (disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_MIB_MIN << 20)
-            .then(|| {
-                format!(
-                    "has less than {FREE_MIB_MIN} MiB free in its data directory; free space on that disk"
-                )
-            }),
+        Ok(disk) => judge_disk(disk.f_blocks, disk.f_bavail.saturating_mul(disk.f_frsize)),
         Err(error) => Some(format!("cannot read the free space of its data directory: {error}")),
     }
+}
+
+fn judge_disk(blocks: u64, free_bytes: u64) -> Option<String> {
+    // A file system without a fixed size reports no blocks.
+    (blocks > 0 && free_bytes < FREE_MIB_MIN << 20).then(|| {
+        format!("has less than {FREE_MIB_MIN} MiB free in its data directory; free space on that disk")
+    })
 }
 
 fn file_shortage() -> Option<String> {
@@ -57,4 +58,18 @@ fn file_shortage() -> Option<String> {
     (is_exhausted || open.is_some_and(|open| open * 100 > limit.saturating_mul(OPEN_FILES_PERCENT_MAX))).then(|| {
         format!("uses more than {OPEN_FILES_PERCENT_MAX}% of its {limit} file descriptors; raise its hard limit on open files")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_short_below_the_reserve_unless_it_has_no_size() {
+        let reserve = FREE_MIB_MIN << 20;
+        let verdicts =
+            [(1, reserve - 1), (1, reserve), (0, 0)].map(|(blocks, free)| judge_disk(blocks, free).is_some());
+        assert_eq!(verdicts, [true, false, false]);
+        assert!(disk_shortage(Path::new("/no/such/directory")).is_some());
+    }
 }

@@ -1,7 +1,7 @@
 """Checks a node against its own /openapi.json with schemathesis.
 
 Usage: conformance.py URL EAST_BOOTSTRAP WEST_BOOTSTRAP, with an admin's key in API_KEY. The east cluster has the
-topics `orders` and `payments`.
+topics `orders`, `payments` and `written`. West's `written` gets a foreign record once it is mirrored.
 
 Generated requests can name any address. Run this only through the test module `openapi_conformance`, which
 puts the node into a network namespace that has no other servers.
@@ -167,6 +167,10 @@ def call_every_operation():
     wait_until("the link has a record", lambda: call("listRecoveryRecords")["records"])
     call("recoverLink", {"link": "dr"}, {"validate_only": "true"})
     call("replaceCopies", {})
+    call("createMirror", {"source_topic_name": "written"})
+    wait_for_status("FAILED", topic="written")
+    assert call("repairPartitions", {}, {"validate_only": "true"}, topic="written")["partitions"]
+    call("deleteMirror", query={"delete_topic": "true"}, topic="written")
     call("rescueLink", {})
     call("failOverLink")
     wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")

@@ -19,7 +19,7 @@ pub(super) async fn finish(
     let mut checks = Vec::new();
     for (name, topic) in &operation.topics {
         if let Some(mirror) =
-            back.mirrors.get(&topic.source_topic).filter(|mirror| has_unsettled_trim(mirror))
+            back.mirrors.get(&topic.source_topic).filter(|mirror| mirror.has_unsettled_trim())
             && topic.state.is_pending()
             && catalog.topic_state(link, operation, name, topic) == TopicState::Done
         {
@@ -27,12 +27,6 @@ pub(super) async fn finish(
         }
     }
     join_unordered(TOPICS_AT_ONCE, checks).await.into_iter().collect()
-}
-
-fn has_unsettled_trim(mirror: &MirrorTopic) -> bool {
-    let mut emptied =
-        mirror.emptied_partitions().filter_map(|(index, _)| mirror.partitions.get(index as usize));
-    emptied.any(|partition| partition.prefix.is_some_and(|prefix| !prefix.settled))
 }
 
 async fn check_trimmed(cluster: &Client, mirror: &MirrorTopic) -> Result<(), String> {

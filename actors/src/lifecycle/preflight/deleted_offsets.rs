@@ -153,16 +153,6 @@ pub(super) fn plan_moves(
     };
     let (kept, too_many) = skip.moved_offsets(groups.readers.get(topic).unwrap_or(&Groups::new()), topic);
     let mut sentences = Vec::new();
-    let raised =
-        kept.iter().filter(|(_, offsets)| offsets.values().any(|saved| saved.former_offset < saved.offset));
-    let raised: Vec<&String> = raised.map(|(group, _)| group).collect();
-    if !raised.is_empty() {
-        sentences.push(format!(
-            "the offsets of {} on {cluster} move to the ends of the emptied partitions. A group that gets no offset \
-             from a sync skips the records before those ends",
-            named_groups(raised.into_iter())
-        ));
-    }
     if !too_many.is_empty() {
         let named = named_groups(too_many.iter());
         sentences.push(format!("there are too many offsets on {cluster} to move those of {named}. {RESET}"));

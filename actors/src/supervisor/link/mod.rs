@@ -193,7 +193,7 @@ impl Actor for LinkSupervisor {
             &destination,
             node_context.dial.clone(),
             node_context.lease.clock(),
-            node_context.stamps.clone(),
+            node_context.stamps.for_link(node_context.clock.now_ms()),
         );
         // No task of the link gets a dialer that bypasses the ownership.
         node_context.dial = dials.destination;

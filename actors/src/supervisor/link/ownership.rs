@@ -37,12 +37,13 @@ pub(super) async fn run(context: LinkContext, ownership: Arc<Ownership>) {
         }
         let is_reachable = context.clusters.metadata().destination_error.is_none();
         let doubt = readings.doubt.filter(|_| !ownership.is_held());
-        match (&readings.error, doubt) {
-            (_, Some(evidence)) => {
-                let message = format!("this node changes nothing for the link, because {}", evidence.cause());
+        match (&readings.error, doubt.zip(context.applied_link())) {
+            (_, Some((evidence, link))) => {
+                let message =
+                    format!("this node changes nothing for the link, because {}", evidence.cause(&link));
                 reporter.report(&context, vec![Problem::of_link(ProblemKind::Failed, message)]);
             }
-            (Some(error), _) if is_reachable && !ownership.is_held() => {
+            (Some(error), _) if is_reachable && ownership.keeps_record && !ownership.is_held() => {
                 reporter.report(&context, vec![unknown_owner(&context.link_name, error)])
             }
             _ => reporter.clear(&context),

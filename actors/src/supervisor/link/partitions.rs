@@ -65,6 +65,7 @@ impl LinkSupervisorState {
             mirrored: None,
             divergence: mirror.partitions.get(*partition as usize).and_then(|p| p.divergence),
             adopted_end: mirror.adopted_end(*partition),
+            is_repaired: mirror.repaired_end(*partition).is_some(),
             batch_bytes: BatchSizeLimits {
                 max: mirror
                     .configs

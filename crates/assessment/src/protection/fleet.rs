@@ -18,7 +18,7 @@ pub(super) fn unfit_nodes(Facts { catalog, snapshot, .. }: Facts<'_>) -> Vec<Fin
 pub(super) fn without_record(link: &Link) -> Option<Finding> {
     let key = Link::RECOVERY_RECORD_KEY;
     let detail = format!(
-        "the link is older than the default {key}=true, so a node that is restored from a backup would not notice a later \
+        "the link is older than the default {key}=true, so a node that is restored from a backup might not notice a later \
          failover; set that key"
     );
     link.keeps_old_value(key).then(|| Finding::new(RecoveryRecordNotWritten, detail))

@@ -115,9 +115,7 @@ fn hides_loss(findings: &[Finding]) -> bool {
 impl Assessment {
     /// Everything else that this fleet knows of the link is out of date, and its advice would be wrong.
     fn of_taken_link(link: &Link) -> Self {
-        let cause =
-            link.stamps.outdated.map_or("another fleet has recovered the link", |outdated| outdated.cause());
-        let finding = Finding::new(ProblemKind::LinkTaken, cause);
+        let finding = Finding::new(ProblemKind::LinkTaken, link.why_taken());
         let aspects = Some(aspects::all_unknown(&finding.detail));
         let loss = Loss { ms: None, ..Loss::NONE };
         Self { aspects, ..Self::of_topic(loss, vec![finding], Scope::Forecast(StopKind::FailOver)) }

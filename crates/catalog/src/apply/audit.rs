@@ -98,6 +98,19 @@ impl Catalog {
                 link: link.clone(),
                 description: "recovery from the record at the destination".into(),
             },
+            Action::RepairPartitions { mirror, ends, .. } => Change::OperationRequested {
+                link: LinkName::of(self.links.get(&mirror.link)?),
+                description: format!(
+                    "repair of topic '{}', which empties {}",
+                    mirror.topic,
+                    phrases::counted(ends.len(), "partition")
+                )
+                .into(),
+            },
+            Action::ConfirmLink { link } => Change::OperationRequested {
+                link: LinkName::of(self.links.get(link)?),
+                description: "resumption despite a write to a mirror".into(),
+            },
             Action::LandOnCut { link } => Change::OperationRequested {
                 link: LinkName::of(self.links.get(link)?),
                 description: "failover of all mirrors".into(),

@@ -179,7 +179,9 @@ impl Catalog {
                 _ => return None,
             },
             Action::PauseMirror { mirror } => (mirror, TransitionCause::PauseRequested),
-            Action::ResumeMirror { mirror } => (mirror, TransitionCause::ResumeRequested),
+            Action::ResumeMirror { mirror } | Action::RepairPartitions { mirror, .. } => {
+                (mirror, TransitionCause::ResumeRequested)
+            }
             Action::DeleteMirror { mirror } | Action::AbandonMirror { mirror } => {
                 (mirror, TransitionCause::DeleteRequested)
             }

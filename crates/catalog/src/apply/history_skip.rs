@@ -1,4 +1,4 @@
-//! Applies a failback that skips history.
+//! Applies a failback that skips history, and the repair of failed partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,9 @@ use crate::command::{Action, CommandError, Outcome};
 use crate::failback::{Failback, FailbackMode};
 use crate::fill::{Fill, FillIdentity};
 use crate::history_skip::{EmptiedPartition, HistorySkip, PaddingStep};
-use crate::model::{Catalog, Divergence, Failure, MirrorError, MirrorKey, MirrorTopic, Prefix};
+use crate::model::{
+    Catalog, Divergence, Failure, MirrorError, MirrorKey, MirrorStatus, MirrorTopic, Prefix, ProducerIdentity,
+};
 
 impl HistorySkip {
     /// `diverged` has the offset from which each partition to empty differs from its new source.
@@ -85,7 +87,42 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    /// Orders the deletion in the partitions of a mirror that has just been set up.
+    /// Empties each partition of `ends` up to its offset there, and starts it again.
+    pub(super) fn repair_partitions(
+        &mut self,
+        key: &MirrorKey,
+        producer: ProducerIdentity,
+        ends: &BTreeMap<u32, i64>,
+        at_ms: i64,
+    ) -> ApplyResult {
+        self.check_is_not_rescued(key)?;
+        self.mirror_with_producer(key, producer)?;
+        let mirror = self.mirror_mut(key)?;
+        let mut repair = HistorySkip::default();
+        for (&index, &end) in ends {
+            let failed = mirror.partitions.get(index as usize).filter(|partition| {
+                mirror.status == MirrorStatus::Failed
+                    && partition.failure.is_some()
+                    && end >= mirror.start_offset(index as usize)
+            });
+            let diverged_at = failed.and_then(|partition| partition.first_difference());
+            let stale = || CommandError::Stale(format!("mirror topic '{}'", key.topic));
+            let diverged_at = diverged_at.ok_or_else(stale)?.min(end);
+            repair.emptied.insert(index, EmptiedPartition { diverged_at, end, records_end: end });
+        }
+        Arc::make_mut(mirror.history_skip.get_or_insert_default()).emptied.extend(&repair.emptied);
+        for &index in ends.keys() {
+            let partition = &mut mirror.partitions[index as usize];
+            partition.retry();
+            partition.divergence = None;
+        }
+        if mirror.first_failure().is_none() {
+            mirror.set_status(MirrorStatus::Active, at_ms);
+        }
+        self.empty_partitions(key, &repair, at_ms)
+    }
+
+    /// Orders the deletion in the partitions of a mirror that has just been set up or repaired.
     pub(super) fn empty_partitions(
         &mut self,
         key: &MirrorKey,
@@ -138,7 +175,7 @@ impl Catalog {
             return Ok(Outcome::Done);
         };
         let message = format!(
-            "a failback has emptied the source partition, and has given up its records from offset {offset}, which \
+            "a failback or a repair has emptied the source partition, and has given up its records from offset {offset}, which \
              this mirror may hold; fail the mirror over to keep its records, or recreate it"
         );
         let failure = Failure { error, offset, message, at_ms };

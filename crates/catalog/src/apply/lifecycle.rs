@@ -150,21 +150,7 @@ impl Catalog {
             }
         }
         mirror.retry_first_copy();
-        for partition in &mut mirror.partitions {
-            // A failed partition restarts under a higher epoch, so that a late failure report from the
-            // previous run is rejected.
-            let failure = partition.failure.take();
-            // The failure of a set-up stores no divergence.
-            if let Some(divergence) = failure.as_ref().and_then(Divergence::from_failure) {
-                partition.divergence.get_or_insert(divergence);
-            }
-            if failure.is_some()
-                && let Some(assignment) = &mut partition.assignment
-            {
-                assignment.epoch += 1;
-                assignment.unclean = true;
-            }
-        }
+        mirror.partitions.iter_mut().for_each(|partition| partition.retry());
         let ready = mirror.producer.is_some();
         mirror.set_status(if ready { MirrorStatus::Active } else { MirrorStatus::PendingMirror }, at_ms);
         Ok(Outcome::Done)
@@ -445,7 +431,7 @@ impl MirrorTopic {
         }
     }
 
-    fn set_status(&mut self, status: MirrorStatus, at_ms: i64) {
+    pub(super) fn set_status(&mut self, status: MirrorStatus, at_ms: i64) {
         if self.status != status {
             self.status = status;
             self.status_since_ms = at_ms;

@@ -291,6 +291,10 @@ impl Catalog {
             Action::RecordOutdated { link, generation, evidence } => {
                 self.record_outdated(&link, generation, evidence)
             }
+            Action::ConfirmLink { link } => self.confirm_link(&link, at_ms),
+            Action::RepairPartitions { mirror, producer, ends } => {
+                self.repair_partitions(&mirror, producer, &ends, at_ms)
+            }
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),
             Action::PromoteMirror { mirror } => self.promote(&mirror, at_ms),

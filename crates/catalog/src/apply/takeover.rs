@@ -34,11 +34,20 @@ impl Catalog {
         evidence: Outdated,
     ) -> ApplyResult {
         let link = self.link_mut(id)?;
-        let is_current = !link.is_taken() && link.ownership.generation == generation && link.keeps_record();
-        if !is_current || !link.stamps.is_contradicted_by(evidence) {
+        if link.is_taken() || link.ownership.generation != generation || !link.is_contradicted_by(evidence) {
             return Ok(Outcome::Unchanged);
         }
         Ok(replace(&mut link.stamps.outdated, Some(evidence)))
+    }
+
+    pub(super) fn confirm_link(&mut self, id: &LinkId, at_ms: i64) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        let Some(Outdated::WrittenMirror(batch)) = link.stamps.outdated else {
+            return Ok(Outcome::Unchanged);
+        };
+        let last_ms = link.stamps.last_ms.max(at_ms).max(batch.process_started_ms);
+        link.stamps = RecordStamps { last_ms, outdated: None, ..link.stamps };
+        Ok(Outcome::Done)
     }
 
     /// Refuses a request for a taken link, because no node would carry it out.
@@ -66,6 +75,7 @@ impl Catalog {
             | Action::CancelPromotion { mirror }
             | Action::FailOverMirror { mirror }
             | Action::DeleteMirror { mirror }
+            | Action::RepairPartitions { mirror, .. }
             | Action::ClearOverrides { mirror, .. } => &mirror.link,
             Action::CreateMirror(new) => &new.mirror.link,
             _ => return Ok(()),

@@ -749,6 +749,16 @@ pub enum Action {
         description: NodeDescription,
         started_at_ms: i64,
     },
+    /// Lets a link go on that has stopped at a written mirror. The processes that run now trust their catalog.
+    ConfirmLink {
+        link: LinkId,
+    },
+    /// Empties failed partitions below these offsets, from which they are mirrored again.
+    RepairPartitions {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+        ends: BTreeMap<u32, i64>,
+    },
 }
 
 impl Action {

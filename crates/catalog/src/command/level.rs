@@ -42,6 +42,8 @@ impl Action {
             | Self::StampRecord { .. }
             | Self::RecordOutdated { .. }
             | Self::RecordProcess { .. }
+            | Self::ConfirmLink { .. }
+            | Self::RepairPartitions { .. }
             | Self::AdvanceCuts {
                 step: CutStep::Enlist(_) | CutStep::Admit(_) | CutStep::Unchecked(_) | CutStep::Join(_),
                 ..

@@ -30,9 +30,13 @@ impl MirrorTopic {
         self.adopted.is_some() && self.producer.is_none()
     }
 
-    /// Returns the log end offset that the partition had when it became a mirror. Any producer may have
-    /// written the records below it.
+    /// Returns the log end offset that the partition had when it became a mirror, or at its repair. Any producer may
+    /// have written the records below it.
     pub fn adopted_end(&self, partition: u32) -> i64 {
+        self.repaired_end(partition).unwrap_or_else(|| self.existing_end(partition))
+    }
+
+    pub(crate) fn existing_end(&self, partition: u32) -> i64 {
         self.existing_topic()
             .and_then(|existing| existing.ends.get(partition as usize).copied())
             .unwrap_or_default()

@@ -2,13 +2,15 @@
 //!
 //! The set-up deletes nothing. Its last command makes each of those ends the partition's [`Prefix`](crate::Prefix), and
 //! the partition's owner trims the log there. A topic therefore either has all its records, or is a mirror.
+//!
+//! A *repair* empties the failed partitions of a running mirror in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::fill::{Fill, FillIdentity};
-use crate::model::MirrorTopic;
+use crate::model::{MirrorError, MirrorPartition, MirrorTopic};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistorySkip {
@@ -37,7 +39,29 @@ pub enum PaddingStep {
     End { fence: Option<FillIdentity>, records_ends: BTreeMap<u32, i64> },
 }
 
+impl MirrorPartition {
+    /// Returns the offset from which the partition was found to differ from its source while it was mirrored.
+    pub fn first_difference(&self) -> Option<i64> {
+        let foreign = self.failure.iter().filter(|failure| failure.error == MirrorError::ForeignWrite);
+        foreign.map(|failure| failure.offset).chain(self.divergence.map(|divergence| divergence.offset)).min()
+    }
+}
+
 impl MirrorTopic {
+    /// Returns the offset at which a repair has emptied the partition. The mirror's producer has stayed the same, so its
+    /// sequences may no longer follow from the offsets.
+    pub fn repaired_end(&self, partition: u32) -> Option<i64> {
+        let end = self.history_skip.as_ref()?.emptied.get(&partition)?.end;
+        (end > self.existing_end(partition)).then_some(end)
+    }
+
+    /// Returns true while an emptied partition may still show its former records.
+    pub fn has_unsettled_trim(&self) -> bool {
+        let mut emptied =
+            self.emptied_partitions().filter_map(|(index, _)| self.partitions.get(index as usize));
+        emptied.any(|partition| partition.prefix.is_some_and(|prefix| !prefix.settled))
+    }
+
     /// Returns the partitions to empty, until the mirror is set up. A revert only remembers those of the stopped mirror.
     pub fn pending_skip(&self) -> Option<&HistorySkip> {
         self.history_skip.as_deref().filter(|_| self.is_pending_failback() && !self.is_reverting)

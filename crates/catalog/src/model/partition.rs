@@ -44,6 +44,17 @@ pub struct MirrorPartition {
 }
 
 impl MirrorPartition {
+    /// Restarts a failed partition under a higher epoch, so that a late failure report from the previous run is rejected.
+    pub(crate) fn retry(&mut self) {
+        let Some(failure) = self.failure.take() else { return };
+        // The failure of a set-up stores no divergence.
+        self.divergence = self.divergence.or(Divergence::from_failure(&failure));
+        if let Some(assignment) = &mut self.assignment {
+            assignment.epoch += 1;
+            assignment.unclean = true;
+        }
+    }
+
     /// Returns the offset from which a mirror that ends at `end` can lack records that it should get from its source.
     pub fn lacks_from(&self, end: i64) -> i64 {
         self.after_skipped(end).max(self.source_start)

@@ -3,7 +3,8 @@
 use api_model::error::IN_DOUBT;
 use api_model::{
     AlterMirrorRow, AlterMirrors, CreateMirror, CreateMirrors, CreatedMirrors, DeletedMirror,
-    DivergentRecords, MirrorPlanBody, MirrorRow, Protection, RestoreMirrors, TransitionErrorRow,
+    DivergentRecords, MirrorPlanBody, MirrorRow, Protection, RepairPartitions, RepairedPartitions,
+    RestoreMirrors, TransitionErrorRow,
 };
 use serde_json::{Value, json};
 
@@ -181,6 +182,18 @@ impl Client {
         let path = format!("{}/mirrors:truncate-and-restore{query}", link.path());
         let response = self.call(&Method::SlowPost(super::json(body)?), &path)?;
         parse(response["data"].clone())
+    }
+
+    pub fn repair_partitions(
+        &self,
+        link: &LinkName,
+        topic: &str,
+        log_end_offsets: Option<Vec<i64>>,
+    ) -> Response<RepairedPartitions> {
+        let query = Query::dry_run(log_end_offsets.is_none());
+        let path = format!("{}/mirrors/{}/partitions:repair{query}", link.own_path(), escaped(topic));
+        let body = RepairPartitions { log_end_offsets: log_end_offsets.unwrap_or_default() };
+        parse(self.call(&Method::Post(json!(body)), &path)?)
     }
 
     pub fn divergent_records(

@@ -113,12 +113,12 @@ fn send_mirror(
     row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
-/// Waits at most `limit` for all these mirrors to stop, and returns the errors.
+/// Waits at most `limit` for all these mirrors to stop, and returns the errors and the mirrors that have not.
 pub fn wait_for_stops<'a>(
     client: &Client,
     mirrors: impl Iterator<Item = &'a Object>,
     limit: Duration,
-) -> Vec<String> {
+) -> (Vec<String>, Vec<Object>) {
     let mut by_link: BTreeMap<&LinkName, StartedStops> = BTreeMap::new();
     for mirror in mirrors {
         if let Object::Mirror(link, topic) = mirror {
@@ -126,7 +126,7 @@ pub fn wait_for_stops<'a>(
         }
     }
     let mut poller = Poller::start(limit);
-    let mut errors = Vec::new();
+    let (mut errors, mut unfinished) = (Vec::new(), Vec::new());
     for (link, stops) in by_link {
         output::print_message(&format!(
             "Waiting for {} of {link} to stop.",
@@ -134,6 +134,11 @@ pub fn wait_for_stops<'a>(
         ));
         if let Err(failure) = stop_wait::wait_with(&mut poller, client, link, &stops, Reporting::default()) {
             errors.push(format!("{link}: {}", failure.message));
+            let rows = client.mirrors(link, Some("stopped")).map(|rows| rows.body).unwrap_or_default();
+            let stopped =
+                std::collections::BTreeSet::from_iter(rows.iter().map(|row| &row.mirror_topic_name));
+            let others = stops.keys().filter(|topic| !stopped.contains(topic));
+            unfinished.extend(others.map(|topic| Object::Mirror(link.clone(), topic.clone())));
         }
     }
     if !errors.is_empty() && poller.remaining().is_zero() {
@@ -143,7 +148,7 @@ pub fn wait_for_stops<'a>(
                 .to_owned(),
         );
     }
-    errors
+    (errors, unfinished)
 }
 
 /// Creates mirrors of one link with one request. Returns `None` if each needs its own request, because one of

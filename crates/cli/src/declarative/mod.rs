@@ -94,14 +94,19 @@ impl ApplyCommand {
             |link, set| execute::create_mirrors(&client, link, set, self.dry_run),
             |step| execute::send(&client, step, &execute::companions(step, &steps, &fleet), self.dry_run),
         );
-        let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
+        let mut done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
+        let mut unfinished = Vec::new();
         let started = steps.iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Outcome::Done);
         if let Some(limit) = self.wait.limit().filter(|_| !self.dry_run) {
             let stops = started.filter(|(step, _)| step.verb.is_stop()).map(|(step, _)| &step.object);
-            errors.extend(execute::wait_for_stops(&client, stops.chain(&stopping), limit));
+            (errors, unfinished) = execute::wait_for_stops(&client, stops.chain(&stopping), limit);
         }
         for (step, outcome) in steps.iter().zip(outcomes) {
             let (result, error) = match outcome {
+                Outcome::Done if step.verb.is_stop() && unfinished.contains(&step.object) => {
+                    done -= 1;
+                    ("failed", Some("the stop was requested, but its mirror was not seen to stop".to_owned()))
+                }
                 Outcome::Done => (if self.dry_run { "valid" } else { "applied" }, None),
                 Outcome::Skipped => ("skipped", None),
                 Outcome::Failed(message) => ("failed", Some(message)),

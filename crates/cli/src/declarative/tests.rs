@@ -193,7 +193,8 @@ fn a_repeated_file_waits_for_its_stops_and_all_links_share_the_time_limit() {
     };
     let node = crate::client::tests::node("200 OK", serde_json::to_string(&row).expect("JSON").leak());
     let (began, limit) = (Instant::now(), Duration::from_millis(500));
-    let errors = wait_for_stops(&Client::new(&[node]), stopping.iter(), limit);
+    let (errors, unfinished) = wait_for_stops(&Client::new(&[node]), stopping.iter(), limit);
+    assert_eq!(unfinished.len(), 10);
     assert!((limit..9 * limit).contains(&began.elapsed()), "{:?}", began.elapsed());
     let (advice, links) = errors.split_last().expect("errors");
     let names_wait =

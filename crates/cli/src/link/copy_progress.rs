@@ -46,6 +46,9 @@ impl CopyWait {
                         false => (None, progress.summary.clone()),
                     }
                 }
+                Err(why) if why.is_transient && started.elapsed() >= limit => {
+                    return Err(crate::poll::unknown_outcome());
+                }
                 // A restarting node returns soon, and the copy continues without it.
                 Err(why) if why.is_transient => (None, why.message),
                 Err(why) => return Err(why),
@@ -101,6 +104,16 @@ pub fn field(row: &LinkRow) -> Option<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wait_that_reaches_no_node_promises_no_progress() {
+        let client = Client::new(&["127.0.0.1:1".to_owned()]);
+        let link = LinkName { name: "east-west".into(), destination: "west".into() };
+        let failure = CopyWait { wait: Some(std::time::Duration::ZERO) }
+            .follow(&client, &link, 1)
+            .expect_err("no node");
+        assert!(failure.message.contains("the outcome is unknown"), "{}", failure.message);
+    }
 
     #[test]
     fn the_percentage_is_not_taken_for_the_share_of_the_topics() {

@@ -2,7 +2,7 @@
 
 use api_model::states::MirrorStatus;
 use api_model::text::counted;
-use api_model::{AlterConfigs, CategoryCount, ConfigChange, ConfigOperation};
+use api_model::{AlterConfigs, CategoryCount, ConfigChange, ConfigOperation, ProblemKind};
 use clap::Args;
 
 use super::find;
@@ -39,7 +39,9 @@ impl Pause {
                     config.name == catalog::Link::PAUSED_KEY
                         && config.value.trim().eq_ignore_ascii_case("true")
                 });
-                self.describe_resumption(is_paused, &row.category_counts)
+                let is_held =
+                    row.protection.risks.iter().any(|risk| risk.code == ProblemKind::LinkTaken.code());
+                self.describe_resumption(is_paused || is_held, &row.category_counts)
             }
         };
         let options = ChangeOptions { dry_run: self.dry_run, no_validate: false };

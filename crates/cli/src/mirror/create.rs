@@ -92,7 +92,10 @@ impl Create {
         }
         let created = client.create_mirror(&link, &body).map_err(explain)?;
         let name = &created.mirror_topic_name;
-        print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
+        print_message(&format!(
+            "Added the mirror '{name}' to link '{}'. It is {}.",
+            self.of.link, created.mirror_status
+        ));
         output::warn(&created.weaker_guarantees);
         let mut warnings = created.warnings.clone();
         warnings.retain(|warning| !shown.contains(warning));

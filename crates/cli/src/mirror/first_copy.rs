@@ -36,6 +36,9 @@ pub fn wait(
     loop {
         let state = match client.mirror(link, topic) {
             Ok(row) => assess(&row, plan),
+            Err(why) if why.is_transient && started.elapsed() >= limit => {
+                return Err(crate::poll::unknown_outcome());
+            }
             // A restarting node returns soon, and the copy continues without it.
             Err(why) if why.is_transient => FirstCopy::Running(None, why.message),
             Err(why) => return Err(why),

@@ -10,6 +10,7 @@ mod first_copy;
 mod layout;
 mod omissions;
 mod overrides;
+mod repair;
 pub mod restore;
 mod shared_lines;
 pub mod stop;
@@ -148,6 +149,11 @@ enum Verb {
     /// Save a failed mirror's foreign records, or all records of a stopped mirror or of a deleted topic's copy
     #[command(after_help = "Example:\n  lockstep mirror export orders --link east-west --file foreign.jsonl")]
     Export(export::Export),
+    /// Empty the failed partitions that differ from their source, and mirror them from their ends
+    #[command(
+        after_help = "Example:\n  lockstep mirror repair orders --link east-west --export only-in-west.jsonl"
+    )]
+    Repair(repair::Repair),
     /// Remove the risk FOREIGN_CONFIG from mirror topics, after you have compared their records or accepted the loss
     #[command(after_help = "Example:\n  lockstep mirror dismiss-foreign-config orders --link east-west")]
     DismissForeignConfig(TopicSelection),
@@ -264,6 +270,7 @@ impl MirrorCommand {
                 several.run(&remote, &client, MirrorAction::DismissForeignConfig, did)
             }
             Verb::Export(export) => export.run(&remote, &client),
+            Verb::Repair(repair) => repair.run(&remote, &client),
             Verb::ClearOverrides(clear) => clear.run(&remote, &client),
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
@@ -315,6 +322,7 @@ fn topic_outcome(deleted: &DeletedMirror, delete_topic: bool, dry_run: bool) -> 
     match (delete_topic, dry_run, deleted.topic_deleted) {
         (true, true, _) => "the destination topic would be deleted",
         (true, false, true) => "the destination topic was deleted",
+        (true, false, false) => "the deletion of the destination topic is not confirmed",
         _ => "the destination topic is kept",
     }
 }

@@ -48,10 +48,11 @@ pub const MIRROR_ERRORS: Family = Family {
             meaning: "The source lost records that the mirror has, through an unclean leader election or a \
                 truncation. The logs diverge at the offset in the message.",
             consequence: "The partition has stopped. The mirror may hold the only copy of those records.",
-            fix: "To keep the mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC \
-                --link LINK'. If no other link mirrors the topic, you can delete them and copy the source \
-                again with 'lockstep mirror delete TOPIC --link LINK --delete-topic' and then 'lockstep \
-                mirror create TOPIC --link LINK'.",
+            fix: "To empty only the failed partitions and mirror on, run 'lockstep mirror repair TOPIC --link LINK \
+                --export FILE'. \
+                To keep the mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. \
+                If no other link mirrors the topic, you can delete them and copy the source again with 'lockstep \
+                mirror delete TOPIC --link LINK --delete-topic' and then 'lockstep mirror create TOPIC --link LINK'.",
         },
         Code {
             name: "DESTINATION_LOG_DIVERGED",
@@ -60,11 +61,12 @@ pub const MIRROR_ERRORS: Family = Family {
                 mirror topic. If the message starts with \"Lockstep's own\", the destination executed a \
                 request after every time limit had passed.",
             consequence: "The partition has stopped, and its last records are no exact copy.",
-            fix: "Compare the topics with 'lockstep verify TOPIC --link LINK'. To keep the mirrored records \
-                as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. If no other link \
-                mirrors the topic, you can delete them and copy the source again with 'lockstep mirror \
-                delete TOPIC --link LINK --delete-topic' and then 'lockstep mirror create TOPIC --link \
-                LINK'.",
+            fix: "Compare the topics with 'lockstep verify TOPIC --link LINK'. \
+                To empty only the failed partitions and mirror on, run 'lockstep mirror repair TOPIC --link LINK \
+                --export FILE'. \
+                To keep the mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. \
+                If no other link mirrors the topic, you can delete them and copy the source again with 'lockstep \
+                mirror delete TOPIC --link LINK --delete-topic' and then 'lockstep mirror create TOPIC --link LINK'.",
         },
         Code {
             name: "FOREIGN_WRITE",
@@ -72,11 +74,12 @@ pub const MIRROR_ERRORS: Family = Family {
             consequence: "The partition has stopped, because the source's records can no longer get their \
                 offsets.",
             fix: "Stop that producer, and check which principals have WRITE on the topic. Save its records \
-                with 'lockstep mirror export TOPIC --link LINK --file FILE'. To keep the mirrored records as \
-                an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. If no other link \
-                mirrors the topic, you can delete them and copy the source again with 'lockstep mirror \
-                delete TOPIC --link LINK --delete-topic' and then 'lockstep mirror create TOPIC --link \
-                LINK'.",
+                with 'lockstep mirror export TOPIC --link LINK --file FILE'. \
+                To empty only the failed partitions and mirror on, run 'lockstep mirror repair TOPIC --link LINK \
+                --export FILE'. \
+                To keep the mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. \
+                If no other link mirrors the topic, you can delete them and copy the source again with 'lockstep \
+                mirror delete TOPIC --link LINK --delete-topic' and then 'lockstep mirror create TOPIC --link LINK'.",
         },
         Code {
             name: "DESTINATION_TOPIC_CHANGED",

@@ -55,6 +55,7 @@ pub async fn read(client: &Client, copy: &MirrorTopic) -> Result<CopyContent, St
                     producer,
                     fill: partition.fill.as_ref(),
                     adopted_end: copy.adopted_end(index as u32),
+                    is_repaired: copy.repaired_end(index as u32).is_some(),
                 };
                 writer.wrote_in_place(&tail.header)
             }

@@ -12,6 +12,7 @@
 //! - `readers` finds the groups that subscribe to a topic.
 //! - `registry_topic` recognises the storage of a schema registry, and `mirror_maker_topic` that of MirrorMaker 2.
 //! - `recovery_store` keeps a link's recovery record, and `ownership` holds its changes back once another fleet has it.
+//!   `last_writers` stands in for a record that is missing.
 //! - `source_probe` lets stops wait for a lost source only once.
 //! - `link_clients` holds the clients of one API request, and `preflight_error` is the error of its checks.
 
@@ -22,6 +23,7 @@ pub mod gap_sample;
 pub mod high_watermarks;
 pub mod kept_copy;
 pub mod known_stamps;
+mod last_writers;
 pub mod link_clients;
 pub mod link_clusters;
 pub mod log;

@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clusters::known_stamps::KnownStamps;
+use crate::clusters::last_writers;
 use crate::clusters::recovery_store::{self, LastChange, RECHECK_WAIT, Standing, StoreError};
 use crate::config::timeouts::OWNERSHIP;
 use crate::support::clock::Uptime;
@@ -88,6 +89,7 @@ impl Readings {
 pub struct Ownership {
     link: LinkId,
     pub generation: u64,
+    pub keeps_record: bool,
     stamps: KnownStamps,
     /// This client has its own connections, so that no slow write delays a reading.
     destination: Client,
@@ -103,7 +105,7 @@ pub struct LinkDials {
     pub source: Arc<dyn Dial>,
     /// This dialer also serves the schema registries.
     pub destination: Arc<dyn Dial>,
-    /// A link without a recovery record cannot be taken, and needs no permission.
+    /// A link without a recovery record cannot be taken, so it needs a permission only while its catalog is in question.
     pub ownership: Option<Arc<Ownership>>,
 }
 
@@ -115,7 +117,8 @@ impl LinkDials {
         clock: Uptime,
         stamps: KnownStamps,
     ) -> Self {
-        if !link.keeps_record() {
+        if !link.keeps_record() && stamps.unproven(&link.id).is_none() {
+            stamps.note_ownership(&link.id);
             return Self { source: dial.clone(), destination: dial, ownership: None };
         }
         let client =
@@ -123,6 +126,7 @@ impl LinkDials {
         let ownership = Arc::new(Ownership {
             link: link.id.clone(),
             generation: link.ownership.generation,
+            keeps_record: link.keeps_record(),
             stamps,
             destination: client.with_own_connections(REQUEST_TIMEOUT),
             clock,
@@ -160,26 +164,45 @@ impl Ownership {
             sleep(RETRY_WAIT).await;
         }
         let (began_at, expects_record) = (self.clock.now(), self.stamps.of(&self.link).expects_record);
-        let has_owned = self.stamps.has_owned(&self.link);
-        let stamp_wait = if has_owned { RECHECK_WAIT } else { OWNERSHIP };
-        let mut seen_end = known.granted_at_end.filter(|_| has_owned);
-        let reading = recovery_store::standing(&self.destination, &self.link, stamp_wait, &mut seen_end);
-        let found = timeout(OWNERSHIP, reading).await;
-        let mut found =
-            found.unwrap_or_else(|_| Err(StoreError::Unavailable("the destination is too slow".into())));
-        if let Ok(Standing { last_change: unread @ Err(_), .. }) = &mut found
-            && has_owned
-        {
-            *unread = Ok(LastChange::Unknown);
-        }
+        let mut seen_end = known.granted_at_end.filter(|_| self.stamps.has_owned(&self.link));
+        let found = self.read_standing(&mut seen_end).await;
         // The reading may have missed a record that was first written meanwhile, or may have seen a later stamp.
         let stamps = RecordStamps { expects_record, ..self.stamps.of(&self.link) };
-        let mut readings = self.readings.lock();
+        let is_stamped = matches!(found, Ok(Standing { last_change: Ok(LastChange::Stamped { .. }), .. }));
+        let mut readings = known.clone();
         readings.record(self.generation, stamps, began_at, found);
+        if readings.owned_at == Some(began_at)
+            && !is_stamped
+            && let Some((link, starts)) = self.stamps.unproven(&self.link)
+        {
+            match Box::pin(last_writers::find_surprise(&self.destination, &link, starts)).await {
+                Ok(batch) => readings.doubt = batch.map(Outdated::WrittenMirror),
+                Err(error) => readings.error = Some(error.to_string()),
+            }
+            if readings.doubt.is_some() || readings.error.is_some() {
+                readings.owned_at = known.owned_at;
+            }
+        }
         if readings.owned_at == Some(began_at) {
             readings.granted_at_end = seen_end;
             self.stamps.note_ownership(&self.link);
         }
+        *self.readings.lock() = readings;
+    }
+
+    async fn read_standing(&self, seen_end: &mut Option<i64>) -> Result<Standing, StoreError> {
+        if !self.keeps_record {
+            return Ok(Standing { takeover: None, last_change: Ok(LastChange::Unknown) });
+        }
+        let has_owned = self.stamps.has_owned(&self.link);
+        let stamp_wait = if has_owned { RECHECK_WAIT } else { OWNERSHIP };
+        let reading = recovery_store::standing(&self.destination, &self.link, stamp_wait, seen_end);
+        let too_slow = |_| StoreError::Unavailable("the destination is too slow".into());
+        let mut found = timeout(OWNERSHIP, reading).await.map_err(too_slow)??;
+        if has_owned && found.last_change.is_err() {
+            found.last_change = Ok(LastChange::Unknown);
+        }
+        Ok(found)
     }
 
     /// Waits for the permission, and returns a gate that is open while the node has it.

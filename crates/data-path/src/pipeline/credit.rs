@@ -26,7 +26,7 @@ use crate::pipeline::memory::{LinkMemory, MemoryPermit, MemoryUse, NodeMemory, S
 use crate::status::flow::CreditStatus;
 
 /// One semaphore permit represents this many bytes.
-pub(super) const UNIT_BYTES: usize = 1024;
+pub(super) const UNIT_BYTES: usize = kafka::record::expansion::PERMIT_BYTES;
 
 const MIB: usize = 1024 * 1024;
 

@@ -37,6 +37,11 @@ impl NodeMemory {
         let free = Arc::new(Semaphore::new(limits.node_bytes_max / UNIT_BYTES));
         Self { limits, free, fetching_links: Arc::default(), shortage: Arc::default() }
     }
+
+    /// Lets decompressed batches count against this memory. Call it only in a process that has one node.
+    pub fn charge_decompression(&self) {
+        kafka::record::expansion::charge_to(self.free.clone());
+    }
 }
 
 /// One link's account of the node's memory.

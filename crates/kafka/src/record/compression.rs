@@ -8,6 +8,8 @@ use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
+use crate::record::expansion::{Charge, STEP_BYTES};
+
 pub const NONE: i16 = 0;
 pub const GZIP: i16 = 1;
 const SNAPPY: i16 = 2;
@@ -37,12 +39,17 @@ const SNAPPY_RATIO_MAX: usize = 22;
 ///
 /// # Errors
 /// Returns an error if the codec is unknown, the data is invalid, or the result is larger than `bytes_max`.
-pub fn decompress_up_to(bytes_max: usize, codec: i16, bytes: &[u8]) -> io::Result<Vec<u8>> {
+pub fn decompress_up_to(
+    bytes_max: usize,
+    codec: i16,
+    bytes: &[u8],
+    charge: &mut Charge,
+) -> io::Result<Vec<u8>> {
     match codec {
-        GZIP => read_up_to(bytes_max, MultiGzDecoder::new(bytes)),
-        SNAPPY => snappy(bytes_max, bytes),
-        LZ4 => read_up_to(bytes_max, FrameDecoder::new(bytes)),
-        ZSTD => read_up_to(bytes_max, zstd::Decoder::new(bytes)?),
+        GZIP => read_up_to(bytes_max, MultiGzDecoder::new(bytes), charge),
+        SNAPPY => snappy(bytes_max, bytes, charge),
+        LZ4 => read_up_to(bytes_max, FrameDecoder::new(bytes), charge),
+        ZSTD => read_up_to(bytes_max, zstd::Decoder::new(bytes)?, charge),
         other => Err(unknown(other)),
     }
 }
@@ -113,18 +120,20 @@ fn too_large(bytes_max: usize) -> io::Error {
     io::Error::other(format!("more than {bytes_max} bytes uncompressed"))
 }
 
-fn read_up_to(bytes_max: usize, reader: impl Read) -> io::Result<Vec<u8>> {
-    let mut uncompressed = Vec::new();
-    reader.take(bytes_max as u64 + 1).read_to_end(&mut uncompressed)?;
+fn read_up_to(bytes_max: usize, reader: impl Read, charge: &mut Charge) -> io::Result<Vec<u8>> {
+    let (mut reader, mut uncompressed) = (reader.take(bytes_max as u64 + 1), Vec::new());
+    while reader.by_ref().take(STEP_BYTES as u64).read_to_end(&mut uncompressed)? == STEP_BYTES {
+        charge.cover(uncompressed.len() + STEP_BYTES);
+    }
     if uncompressed.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(uncompressed) }
 }
 
 /// Decompresses snappy in the xerial framing (Java client) if its magic is present, or else as one unframed
 /// block (librdkafka).
-fn snappy(bytes_max: usize, bytes: &[u8]) -> io::Result<Vec<u8>> {
+fn snappy(bytes_max: usize, bytes: &[u8], charge: &mut Charge) -> io::Result<Vec<u8>> {
     let mut uncompressed = Vec::new();
     if !bytes.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]) {
-        add_snappy_block(bytes_max, &mut uncompressed, bytes)?;
+        add_snappy_block(bytes_max, &mut uncompressed, bytes, charge)?;
         return Ok(uncompressed);
     }
     let truncated = || io::Error::from(io::ErrorKind::UnexpectedEof);
@@ -132,13 +141,23 @@ fn snappy(bytes_max: usize, bytes: &[u8]) -> io::Result<Vec<u8>> {
     while !rest.is_empty() {
         let (length, remaining) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
         let length = u32::from_be_bytes(*length) as usize;
-        add_snappy_block(bytes_max, &mut uncompressed, remaining.get(..length).ok_or_else(truncated)?)?;
+        add_snappy_block(
+            bytes_max,
+            &mut uncompressed,
+            remaining.get(..length).ok_or_else(truncated)?,
+            charge,
+        )?;
         rest = &remaining[length..];
     }
     Ok(uncompressed)
 }
 
-fn add_snappy_block(bytes_max: usize, uncompressed: &mut Vec<u8>, block: &[u8]) -> io::Result<()> {
+fn add_snappy_block(
+    bytes_max: usize,
+    uncompressed: &mut Vec<u8>,
+    block: &[u8],
+    charge: &mut Charge,
+) -> io::Result<()> {
     let claimed = snap::raw::decompress_len(block)?;
     if claimed > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
         return Err(io::Error::other(format!(
@@ -150,6 +169,7 @@ fn add_snappy_block(bytes_max: usize, uncompressed: &mut Vec<u8>, block: &[u8]) 
     if start + claimed > bytes_max {
         return Err(too_large(bytes_max));
     }
+    charge.cover(start + claimed);
     uncompressed.resize(start + claimed, 0);
     let written = snap::raw::Decoder::new().decompress(block, &mut uncompressed[start..])?;
     uncompressed.truncate(start + written);
@@ -174,7 +194,7 @@ mod tests {
     const CODECS: [i16; 4] = [GZIP, SNAPPY, LZ4, ZSTD];
 
     fn decompress(codec: i16, bytes: &[u8]) -> io::Result<Vec<u8>> {
-        decompress_up_to(UNCOMPRESSED_BYTES_MAX, codec, bytes)
+        decompress_up_to(UNCOMPRESSED_BYTES_MAX, codec, bytes, &mut Charge::new())
     }
 
     fn text(bytes: usize) -> Vec<u8> {
@@ -256,11 +276,12 @@ mod tests {
         for codec in CODECS {
             let compressed = compress(codec, &uncompressed).expect("compresses");
             assert_eq!(
-                decompress_up_to(uncompressed.len(), codec, &compressed).expect("just fits"),
+                decompress_up_to(uncompressed.len(), codec, &compressed, &mut Charge::new())
+                    .expect("just fits"),
                 uncompressed
             );
-            let error =
-                decompress_up_to(uncompressed.len() - 1, codec, &compressed).expect_err("one too many");
+            let error = decompress_up_to(uncompressed.len() - 1, codec, &compressed, &mut Charge::new())
+                .expect_err("one too many");
             assert_eq!(error.to_string(), "more than 99999 bytes uncompressed", "codec {codec}");
         }
     }

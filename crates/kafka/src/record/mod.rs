@@ -7,6 +7,7 @@ pub mod cleaner_filler;
 pub mod coalesce;
 pub(crate) mod compression;
 pub mod coordinator_logs;
+pub mod expansion;
 pub mod filler;
 pub mod filler_timestamp;
 pub mod fingerprint;

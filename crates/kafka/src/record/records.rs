@@ -10,17 +10,38 @@ use bytes::{BufMut, Bytes};
 use crate::record::batch::{BatchHeader, CRC_START, HEADER_BYTES, LENGTH_OVERHEAD, RawBatch};
 use crate::record::checksum;
 use crate::record::compression::{CODEC_MASK, Compressor, NONE, UNCOMPRESSED_BYTES_MAX, decompress_up_to};
+use crate::record::expansion::Charge;
+
+/// The uncompressed records of a batch. They count against the node's memory until this value is dropped.
+pub struct Uncompressed {
+    records: Bytes,
+    _charge: Charge,
+}
+
+impl std::ops::Deref for Uncompressed {
+    type Target = Bytes;
+
+    fn deref(&self) -> &Bytes {
+        &self.records
+    }
+}
 
 /// Returns the uncompressed records of a batch.
 ///
 /// # Errors
 /// Returns the reason why the records cannot be decompressed.
-pub fn decompress(batch: &RawBatch) -> Result<Bytes, String> {
-    decompress_within(UNCOMPRESSED_BYTES_MAX, batch)
+pub fn decompress(batch: &RawBatch) -> Result<Uncompressed, String> {
+    let mut charge = Charge::new();
+    let records = decompress_charging(UNCOMPRESSED_BYTES_MAX, batch, &mut charge)?;
+    Ok(Uncompressed { records, _charge: charge })
 }
 
 /// Works like `decompress`, but fails if the records decompress to more than `bytes_max`.
 pub fn decompress_within(bytes_max: usize, batch: &RawBatch) -> Result<Bytes, String> {
+    decompress_charging(bytes_max, batch, &mut Charge::new())
+}
+
+fn decompress_charging(bytes_max: usize, batch: &RawBatch, charge: &mut Charge) -> Result<Bytes, String> {
     // A batch that compaction has emptied has no compressed data, even if its attributes name a codec.
     if batch.header.record_count == 0 {
         return Ok(Bytes::new());
@@ -28,7 +49,7 @@ pub fn decompress_within(bytes_max: usize, batch: &RawBatch) -> Result<Bytes, St
     match batch.header.attributes & CODEC_MASK {
         NONE => Ok(batch.payload()),
         codec => {
-            let uncompressed = decompress_up_to(bytes_max, codec, &batch.payload());
+            let uncompressed = decompress_up_to(bytes_max, codec, &batch.payload(), charge);
             uncompressed.map(Bytes::from).map_err(|e| e.to_string())
         }
     }

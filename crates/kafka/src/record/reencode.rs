@@ -89,6 +89,7 @@ pub fn split_to_fit(batch: RawBatch, bytes_max: usize) -> Result<Vec<RawBatch>, 
     }
     builder.finish_run()?;
     check(&builder.pieces, &batch.header, &uncompressed, (RecordFilter::all_from(base_offset), true))?;
+    drop(uncompressed);
     let mut parts = Vec::new();
     for piece in builder.pieces {
         if let Piece::Batch(half, _) = piece {

@@ -92,6 +92,12 @@ pub fn change<'a>(
         if changes.iter().any(|change| change.name == link_keys::START_OFFSET.name) {
             actions.extend(super::latest::record(api, &applied.catalog, &altered).await?);
         }
+        if link.awaits_confirmation() && resumes(&changes, &altered) {
+            if options.validate_only {
+                actions.clear();
+            }
+            api.submit(Action::ConfirmLink { link: link.id.clone() }, options.validate_only).await?;
+        }
         for action in
             as_original.actions.into_iter().chain(actions).chain(as_reverse.actions).chain(selected_again)
         {
@@ -113,6 +119,10 @@ pub fn change<'a>(
         }
         Ok(AlteredLink { link: altered, changes, warnings: checked.warnings })
     })
+}
+
+fn resumes(changes: &[ConfigChange], altered: &Link) -> bool {
+    matches!(changes, [only] if only.name == Link::PAUSED_KEY) && !altered.is_paused()
 }
 
 /// Returns one line for each change that the ACL sync would make with the link's configs, or a line that explains why

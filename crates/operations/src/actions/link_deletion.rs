@@ -54,11 +54,7 @@ pub fn delete<'a>(
         if link.is_taken() {
             let mut row = links::row(api, &applied.catalog, link, false).await;
             api.submit(Action::DeleteLink { link: link.id.clone() }, options.validate_only).await?;
-            let cause = link
-                .stamps
-                .outdated
-                .map_or("another fleet has recovered the link", |outdated| outdated.cause());
-            row.body.warnings = vec![format!("{cause}, so both clusters stay as they are")];
+            row.body.warnings = vec![format!("{}, so both clusters stay as they are", link.why_taken())];
             return Ok(row);
         }
         if unstopped_mirrors(link).next().is_some() {

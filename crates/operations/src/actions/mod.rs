@@ -42,6 +42,7 @@ mod read_only;
 pub mod rebuilt_cluster;
 pub mod recovery;
 pub mod relays;
+pub mod repair;
 pub mod replay;
 mod schema_sync;
 pub mod secret_keys;

@@ -46,12 +46,16 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         }
         Change::LinkConfigsChanged { link, configs } => with_configs(with_link(row, link), configs),
         Change::LateGroupSynced { link, group } => {
-            let message = format!("consumer group '{}', forward on promoted topics", group.escape_debug());
+            let message = format!(
+                "request to move consumer group '{}' forward on promoted topics",
+                group.escape_debug()
+            );
             with_message(with_link(row, link), message)
         }
-        Change::GroupReset { link, group } => {
-            with_message(with_link(row, link), format!("consumer group '{}'", group.escape_debug()))
-        }
+        Change::GroupReset { link, group } => with_message(
+            with_link(row, link),
+            format!("request to reset consumer group '{}'", group.escape_debug()),
+        ),
         Change::TopicDeletionRequested { link, topic }
         | Change::ForeignConfigDismissed { link, topic }
         | Change::DelayEnded { link, topic } => {

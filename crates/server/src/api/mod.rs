@@ -174,6 +174,7 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::failback::reverse_and_pause))
         .routes(routes!(routes::failback::restore::truncate_and_restore))
         .routes(routes!(routes::failback::restore::divergent_records))
+        .routes(routes!(routes::repair::repair))
 }
 
 /// Adds the fallbacks and the shared layers. A request passes the last layer first.

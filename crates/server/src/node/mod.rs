@@ -195,6 +195,7 @@ async fn node(
             return Err(error);
         }
     };
+    running.engine.memory.charge_decompression();
     let member = wiring.spawn_member(&running.engine);
     let sampler = {
         let _runtime = http.enter();

@@ -20,6 +20,7 @@ use tests::support::scenario::Scenario;
 use tests::workspace_root;
 
 const RUN_LIMIT: Duration = Duration::from_secs(1_200);
+const MIRROR_LIMIT: Duration = Duration::from_secs(300);
 
 #[test]
 fn responses_and_refusals_match_the_description() {
@@ -38,7 +39,7 @@ fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {
         runtime.block_on(TcpCluster::listen(IpAddr::V4(Ipv4Addr::LOCALHOST), &[0], settings, system_clock()))
     };
     let (east, west) = (start("id-east")?, start("id-west")?);
-    for topic in ["orders", "payments"] {
+    for topic in ["orders", "payments", "written"] {
         east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
         write_keyed(&east.bootstrap, topic, 0, 10)?;
     }
@@ -52,7 +53,14 @@ fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {
     command.arg(sources.join("conformance.py")).args([&node.url(), &east.bootstrap, &west.bootstrap]);
     command.env("API_KEY", key.trim()).env("no_proxy", "*").current_dir(directory);
     let log = directory.join("schemathesis.log");
-    let status = Process::spawn("schemathesis", command, &log)?.wait(RUN_LIMIT)?;
+    let mut script = Process::spawn("schemathesis", command, &log)?;
+    let mirrored = || west.cluster.with(|state| state.partition("written", 0).map(|found| found.log.end()));
+    if tests::poll_until(MIRROR_LIMIT, Duration::from_millis(200), || mirrored().filter(|end| *end == 10))
+        .is_some()
+    {
+        write_keyed(&west.bootstrap, "written", 0, 1)?;
+    }
+    let status = script.wait(RUN_LIMIT)?;
     ensure!(status.success(), "the node differs from its description:\n{}", fs::read_to_string(log)?);
     ensure!(!node.log_text()?.contains("panicked"), "a handler panicked");
     node.check_running()

@@ -111,10 +111,37 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
             let described = node.cli(&["mirror", "describe", TOPIC, "--link", LINK])?;
             ensure!(described.contains("Next step"), "{described}");
             east.restart(u16::try_from(leader)?)?;
+            repair(&node, &east, &west, parent)?;
             restore(&node, parent)?;
             node.sigterm()
         })
     });
+}
+
+/// Empties the mirror, which then takes the source's last record.
+fn repair(node: &Node, east: &KafkaCluster, west: &KafkaCluster, parent: &Path) -> Result<()> {
+    let file = parent.join("only-in-west.jsonl");
+    node.cli(&[
+        "mirror",
+        "repair",
+        TOPIC,
+        "--link",
+        LINK,
+        "--yes",
+        "--export",
+        file.to_str().context("a path")?,
+    ])?;
+    ensure!(exported_offsets(&file)? == [1, 2, 3]);
+    let ends =
+        |cluster: &KafkaCluster| Some(RawReader::new(&cluster.bootstrap()).ok()?.ends(TOPIC).ok()?[&0]);
+    poll_until(LIMIT, POLL, || ends(west).filter(|ends| *ends == (4, 5)))
+        .with_context(|| format!("{:?} of {:?}: {}", ends(west), ends(east), describe(node, LINK, TOPIC)))?;
+    Ok(())
+}
+
+fn exported_offsets(file: &Path) -> Result<Vec<Value>> {
+    let lines = std::fs::read_to_string(file)?;
+    lines.lines().map(|line| Ok(serde_json::from_str::<Value>(line)?["offset"].clone())).collect()
 }
 
 /// Restores the source from the failed-over mirror. The mirror ends at offset 4 and the source at 5, but they diverge
@@ -140,9 +167,7 @@ fn restore(node: &Node, parent: &Path) -> Result<()> {
     )?;
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&file)?) & 0o777;
     ensure!(mode == 0o600, "the export has mode {mode:o}");
-    let lines = std::fs::read_to_string(file)?;
-    let offsets = lines.lines().map(|line| Ok(serde_json::from_str::<Value>(line)?["offset"].clone()));
-    let offsets: Vec<Value> = offsets.collect::<Result<_>>()?;
+    let offsets = exported_offsets(&file)?;
     ensure!(offsets == [1, 2, 3, 4], "exported are {offsets:?}");
     let mirror = node.mirror_json("east", "back", TOPIC)?;
     ensure!(mirror["mirror_status"] == "ACTIVE", "it wasn't waited for: {mirror:#}");

@@ -72,7 +72,7 @@ fn a_node_from_a_backup_leaves_production_alone() {
         node.restart()?;
         run(&node, "link failover east-west --yes --wait")?;
         wait_until("the record has the stop", LIMIT, || {
-            has(&run(&node, "link recover east-west --destination west --dry-run -o json")?, &["STOPPED"])
+            has(&run(&node, "link recover east-west --destination west --dry-run -o json")?, &["\"STOPPED\""])
         })?;
         node.kill9()?;
 
@@ -102,6 +102,81 @@ fn a_node_from_a_backup_leaves_production_alone() {
             )?;
         }
         has(&exits_with(1, &empty, create)?, &[advice])
+    });
+}
+
+#[test]
+fn without_a_record_a_written_mirror_holds_the_link_until_it_is_resumed_and_repaired() {
+    Scenario::share("written-while-down", |scenario| {
+        let directory = scenario.directory();
+        let east = KafkaCluster::start(KafkaConfig::single("east", directory))?;
+        let west = KafkaCluster::start(KafkaConfig::single("west", directory))?;
+        create_topic(&east.bootstrap(), TOPIC, 2, &[])?;
+        let write =
+            |count| (0..2).try_for_each(|partition| write_keyed(&east.bootstrap(), TOPIC, partition, count));
+        let ends = || {
+            Ok::<_, anyhow::Error>(Vec::from_iter(
+                RawReader::new(&west.bootstrap())?.ends(TOPIC)?.into_values(),
+            ))
+        };
+        let wait_for = |wanted: [(i64, i64); 2]| {
+            wait_until("the mirror's offsets", LIMIT, || {
+                ensure!(ends()? == wanted, "{:?}", ends()?);
+                Ok(())
+            })
+        };
+        write(10)?;
+        let mut node = Node::bootstrap("node-1", directory)?;
+        create_mirror(&node, &east, &west, LINK, TOPIC)?;
+        node.set_link_configs(LINK, &[("recovery.record.enable", "false")])?;
+        wait_for([(0, 10); 2])?;
+        node.sigterm()?;
+        write_keyed(&west.bootstrap(), TOPIC, 1, 2)?;
+        write(5)?;
+
+        node.restart()?;
+        let describe = || run(&node, "link describe east-west");
+        wait_until("the node notices", LIMIT, || has(&describe()?, &["orders[1]", "link resume east-west"]))?;
+        sleep(ROUNDS);
+        ensure!(ends()? == [(0, 10), (0, 12)]);
+        has(&run(&node, "link resume east-west")?, &["Resumed link"])?;
+        wait_for([(0, 15), (0, 12)])?;
+
+        let repair = "mirror repair orders --link east-west --yes";
+        wait_until("the failure", LIMIT, || {
+            has(&exits_with(1, &node, repair)?, &["10 to 11", "--export FILE"])
+        })?;
+        run(&node, &format!("{repair} --discard"))?;
+        wait_for([(0, 15), (12, 15)])?;
+        node.kill9()?;
+        write(5)?;
+        node.restart()?;
+        wait_for([(0, 20), (12, 20)])?;
+        run(&node, "verify orders --link east-west").map(drop)
+    });
+}
+
+#[test]
+fn a_node_without_spare_descriptors_is_a_risk() {
+    Scenario::share("few-descriptors", |scenario| {
+        let directory = scenario.directory();
+        let east = KafkaCluster::start(KafkaConfig::single("east", directory))?;
+        let west = KafkaCluster::start(KafkaConfig::single("west", directory))?;
+        create_topic(&east.bootstrap(), TOPIC, 1, &[])?;
+        let node = Node::bootstrap("node-1", directory)?;
+        create_mirror(&node, &east, &west, LINK, TOPIC)?;
+        let describe = || run(&node, "link describe east-west -o json");
+        wait_until("the link is protected", LIMIT, || has(&describe()?, &["\"PROTECTED\""]))?;
+
+        // Idle connections to the API take nearly all descriptors.
+        let process = rustix::process::Pid::from_raw(node.pid()? as i32);
+        let open = fs::read_dir(format!("/proc/{}/fd", node.pid()?))?.count() as u64;
+        let limit = rustix::process::Rlimit { current: Some(open + 230), maximum: Some(open + 230) };
+        rustix::process::prlimit(process, rustix::process::Resource::Nofile, limit)?;
+        let connections = Vec::from_iter((0..220).map(|_| std::net::TcpStream::connect(node.api_address())));
+        wait_until("the risk", LIMIT, || has(&describe()?, &["\"AT_RISK\"", "file descriptors"]))?;
+        drop(connections);
+        wait_until("the risk ends", LIMIT, || has(&describe()?, &["\"PROTECTED\""]))
     });
 }
 

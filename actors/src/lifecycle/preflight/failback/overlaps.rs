@@ -10,7 +10,6 @@ use tokio::sync::Semaphore;
 use super::Overlap;
 use super::divergence_point::{ComparedPartition, PartitionPair, copied_end};
 use super::draft::Draft;
-use super::revert::first_difference;
 use super::{FailbackRoute, FailbackSet};
 use crate::lifecycle::preflight::PreflightError;
 
@@ -52,7 +51,7 @@ async fn overlap(
     let mut mirrored = ended.zip(topic.new.logs.get(index)).map_or(0..0, |(ended, new)| {
         let end = match topic.route.is_revert() {
             // The gaps of a cut hold no record that the source lacks.
-            true => ended.records_end.min(first_difference(&stopped.partitions[index]).unwrap_or(i64::MAX)),
+            true => ended.records_end.min(stopped.partitions[index].first_difference().unwrap_or(i64::MAX)),
             false => copied_end(stopped, index, ended),
         };
         new.start_offset.max(stopped.start_offset(index))..end.min(new.high_watermark)

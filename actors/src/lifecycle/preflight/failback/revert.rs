@@ -1,7 +1,6 @@
 //! The rules in which the revert of a mirror differs from its failback (ADR 15).
 
-use catalog::model::MirrorPartition;
-use catalog::{Link, MirrorError, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use data_path::config::topic::Values;
 use settings::link_keys::START_OFFSET;
 use settings::start_offset::StartOffsetSpec;
@@ -15,15 +14,6 @@ pub fn inverted(mirror: &MirrorTopic) -> MirrorTopic {
         destination_topic_id: mirror.source_topic_id,
         ..mirror.clone()
     }
-}
-
-/// Returns the offset from which the partition was found to differ from its source while it was mirrored.
-pub fn first_difference(partition: &MirrorPartition) -> Option<i64> {
-    let foreign = partition.failure.iter().filter(|failure| failure.error == MirrorError::ForeignWrite);
-    foreign
-        .map(|failure| failure.offset)
-        .chain(partition.divergence.map(|divergence| divergence.offset))
-        .min()
 }
 
 /// Gives the new mirror the stopped mirror's own settings. Returns a warning if its start changes.

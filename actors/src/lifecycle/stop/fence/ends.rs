@@ -104,7 +104,8 @@ impl FenceAttempt<'_> {
         if scan.records_end == offset + 1 {
             // Clients have written many batches since the mirror ended, so a binary search finds their first
             // batch.
-            let author = WriterIdentity { producer: self.producer, fill, adopted_end };
+            let is_repaired = mirror.repaired_end(target.partition).is_some();
+            let author = WriterIdentity { producer: self.producer, fill, adopted_end, is_repaired };
             let search =
                 tail_check::first_foreign(&connection, &at, author, topic.topic_id, start, scan.records_end);
             scan.records_end = Box::pin(search).await;

@@ -360,6 +360,8 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::StampRecord { link: LinkId("l".into()), generation: 1, stamp_ms: 2 },
         Action::RecordOutdated { link: LinkId("l".into()), generation: 1, evidence: catalog::ownership::Outdated::NewerRecord { stamp_ms: 2 } },
         Action::RecordProcess { node, description: description(), started_at_ms: 2 },
+        Action::ConfirmLink { link: LinkId("l".into()) },
+        Action::RepairPartitions { mirror: mirror(), producer: catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 }, ends: [(1, 2)].into() },
     ]
 }
 

@@ -18,11 +18,13 @@ pub fn notice(link: &str, destination: &str, operation: &OperationSummary) -> Op
         .map(|time| format!(" Its timeout ends {}.", crate::times::when(time)))
         .unwrap_or_default();
     let noun = if operation.wave { "a wave" } else { "the promotion" };
-    let block = format!("{noun} of link '{link}' refuses writes at its source");
+    let (state, verb) =
+        if operation.is_block_pending { ("being blocked", "will refuse") } else { ("blocked", "refuses") };
+    let block = format!("{noun} of link '{link}' {verb} writes at its source");
     let notice = match operation.stops_are_final {
         true => format!("Production moves to '{destination}': {block}, and can no longer be cancelled."),
         false => format!(
-            "Production is blocked: {block}.{timeout} To allow them again before the mirrors stop, run: \
+            "Production is {state}: {block}.{timeout} To allow them again before the mirrors stop, run: \
              lockstep link promote {link} --cluster {destination} --cancel"
         ),
     };

@@ -94,6 +94,7 @@ impl LogPair {
             producer: mirror.producer?,
             fill: partition.fill.as_ref(),
             adopted_end: mirror.adopted_end(index),
+            is_repaired: mirror.repaired_end(index).is_some(),
         };
         if tail_check::check_writer(tail.as_ref(), writer).is_err() {
             return Some(false);

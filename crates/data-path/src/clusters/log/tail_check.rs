@@ -152,6 +152,8 @@ pub struct WriterIdentity<'a> {
     pub fill: Option<&'a Fill>,
     /// Batches below this offset were written before the topic became a mirror, and count as Lockstep's.
     pub adopted_end: i64,
+    /// After a repair, as after markers, a sequence does not show its offset.
+    pub is_repaired: bool,
 }
 
 impl WriterIdentity<'_> {
@@ -169,7 +171,7 @@ impl WriterIdentity<'_> {
             return id == self.producer.producer_id || self.fill.is_some_and(|fill| fill.has_used(id));
         }
         let in_place = header.base_sequence == sequences::sequence_at(header.base_offset);
-        id == self.producer.producer_id && (in_place || self.fill.is_some())
+        id == self.producer.producer_id && (in_place || self.fill.is_some() || self.is_repaired)
     }
 }
 

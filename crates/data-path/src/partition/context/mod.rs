@@ -89,6 +89,7 @@ pub struct ResumeContext {
     pub displaced_at: Option<i64>,
     /// The log end offset at the time when the topic became a mirror.
     pub adopted_end: i64,
+    pub is_repaired: bool,
     pub keyless: KeylessState,
     pub tombstones: SharedGuardState,
     pub readers: ReaderHistory,
@@ -160,8 +161,13 @@ impl ResumeContext {
     }
 
     pub(crate) fn writer_identity(&self) -> WriterIdentity<'_> {
-        let Self { producer, fill, adopted_end, .. } = self;
-        WriterIdentity { producer: *producer, fill: fill.as_ref(), adopted_end: *adopted_end }
+        let Self { producer, adopted_end, is_repaired, .. } = *self;
+        WriterIdentity { producer, fill: self.fill.as_ref(), adopted_end, is_repaired }
+    }
+
+    /// Returns false once markers or another client's records have taken offsets, but none of the mirror's sequences.
+    pub(crate) fn sequences_follow_offsets(&self) -> bool {
+        self.fill.is_none() && !self.is_repaired
     }
 }
 
@@ -200,6 +206,7 @@ pub mod tests {
             mirrored: None,
             divergence: None,
             adopted_end: 0,
+            is_repaired: false,
             batch_bytes: BatchSizeLimits { max: 1_048_588, coalesced_max: 512 * 1024 },
             over_limit: None,
             keyless: KeylessState::default(),

@@ -45,8 +45,11 @@ pub(super) async fn own_tail(
     if let Some(copy) = late_write::copy_at(destination, context, ends.start_offset, first).await {
         return Err(copy);
     }
-    let own_state =
-        if context.fill.is_none() { producer_state::own_producer_state(context, producers) } else { None };
+    let own_state = if context.sequences_follow_offsets() {
+        producer_state::own_producer_state(context, producers)
+    } else {
+        None
+    };
     Err(tail_check::foreign_write(&detail, first, ends, own_state).into())
 }
 

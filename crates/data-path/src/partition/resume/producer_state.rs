@@ -28,14 +28,14 @@ pub(in crate::partition) async fn read(
     let destination_error = |e| on_error(&e, "destination");
     let ends = offsets::log_ends(connection, topic, *partition, destination.epoch);
     // Sequences follow from offsets until the first marker.
-    if context.capabilities.lacks(Capability::ProducerState) && context.fill.is_none() {
+    if context.capabilities.lacks(Capability::ProducerState) && context.sequences_follow_offsets() {
         return Ok((ends.await.map_err(destination_error)?, Vec::new()));
     }
     let states = producers::describe_producers(connection, topic, *partition);
     let (ends, memory) = tokio::join!(ends, states);
     let ends = ends.map_err(destination_error)?;
     let memory = memory.map_err(destination_error)?;
-    if context.fill.is_none() {
+    if context.sequences_follow_offsets() {
         return Ok((ends, memory));
     }
     Ok((ends, read_at_unchanged_end(destination, &context.mirror, ends).await?))
@@ -101,7 +101,7 @@ pub(in crate::partition) fn build_queue_start(
     let last = current_state.map(|p| p.last_sequence).filter(|sequence| *sequence >= 0);
     let next_sequence = match last {
         // Markers take offsets but no sequence numbers, so continue from the broker's last sequence.
-        Some(last) if context.fill.is_some() => sequences::sequence_after(last, 1),
+        Some(last) if !context.sequences_follow_offsets() => sequences::sequence_after(last, 1),
         _ => sequences::sequence_at(position),
     };
     // Without markers, every batch takes its sequence from its offset. A different sequence means that an

@@ -41,17 +41,30 @@ pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<Pla
         history::add_to(plan, &mirrors, clusters);
     }
     let new_topics = facts.new_topics.take();
-    let mut topics =
-        TopicPlans { facts: &facts, plan, accepted: Vec::new(), config_warnings: BTreeMap::new() };
+    let mut topics = TopicPlans {
+        facts: &facts,
+        plan,
+        accepted: Vec::new(),
+        config_warnings: BTreeMap::new(),
+        skipping: BTreeSet::new(),
+    };
     for mirror in mirrors {
         topics.add_mirror(mirror);
     }
     if kind == OperationKind::Failback {
         topics.add_new_topics(new_topics);
     }
-    let TopicPlans { accepted, config_warnings, .. } = topics;
+    let TopicPlans { accepted, config_warnings, skipping, .. } = topics;
     plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
     plan.warnings.extend(facts.writers_warning);
+    if !skipping.is_empty() {
+        plan.warnings.push(format!(
+            "the offsets of {} on cluster '{}' move to the ends of the emptied partitions. A group that gets no offset \
+             from a sync skips the records before those ends",
+            text::groups(skipping.iter(), MESSAGE_NAMES_MAX),
+            facts.back.destination
+        ));
+    }
     for (warning, topics) in config_warnings {
         plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)));
     }
@@ -92,6 +105,8 @@ struct TopicPlans<'a> {
     accepted: Vec<PlannedTopic>,
     /// The former source topics to which each warning applies.
     config_warnings: BTreeMap<String, BTreeSet<String>>,
+    /// The groups whose offsets a skipped history raises.
+    skipping: BTreeSet<String>,
 }
 
 impl TopicPlans<'_> {
@@ -118,6 +133,11 @@ impl TopicPlans<'_> {
         let deletion = deletion(mirror, &chosen);
         if deletion.offsets > 0 {
             self.plan.deletions.push(deletion);
+        }
+        for (group, offsets) in chosen.offsets.kept.iter().filter(|_| chosen.skip.is_some()) {
+            if offsets.values().any(|saved| saved.former_offset < saved.offset) {
+                self.skipping.insert(group.to_string());
+            }
         }
         let own_name = format!("topic '{overwritten}'");
         let of_offsets = chosen.offsets.warning.as_ref().map(|text| text.replace(&own_name, "the topic"));

@@ -165,7 +165,9 @@ pub(super) async fn start(
         return Ok(plan.into_row(&api.catalog().catalog, link));
     }
     let mut row = repeat(api, link, false).await?;
-    row.warnings.extend(plan.warnings);
+    row.warnings.extend(crate::views::truncate_list(plan.warnings.into_iter(), |count| {
+        format!("and {count} more warnings")
+    }));
     row.clients = plan.clients;
     row.shared = plan.shared;
     Ok(row)

@@ -86,7 +86,7 @@ impl HistoryFacts {
             topics.extend(history.filter(|history| history.offsets > 0));
         }
         if let Some(left) = describe(&topics, source) {
-            plan.warnings.push(format!("{left}, because the failback has skipped their history"));
+            plan.warnings.push(format!("{left}, because a failback or a repair has skipped their history"));
             plan.skipped_history = Some(SkippedHistory { topics, ..SkippedHistory::default() });
         }
     }
@@ -113,6 +113,7 @@ pub(in crate::actions) fn describe(topics: &[TopicHistory], cluster: &str) -> Op
 fn refusal(readers: &BelowStart, (link, mirror): (&Link, &MirrorTopic), source: &str) -> Option<String> {
     let of_topic = BelowStart([(mirror.name.clone(), readers.0.get(&mirror.name)?.clone())].into());
     let cause = match mirror.emptied_partitions().next() {
+        Some((index, _)) if mirror.repaired_end(index).is_some() => "the repair has skipped",
         Some(_) => "the failback has skipped",
         None => "the mirror starts after",
     };

@@ -55,6 +55,8 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
             && link.mirrors.values().all(|mirror| mirror.pending_late_block() != Some(LateBlock::Due))
             && catalog.count_blocks(link, &[BlockState::Requested, BlockState::Intended, BlockState::Placed])
                 > 0,
+        is_block_pending: operation.is_running()
+            && catalog.count_blocks(link, &[BlockState::Requested, BlockState::Intended]) > 0,
         wave: operation.is_wave,
         cancels_at: link.block_deadline_ms().and_then(rfc3339),
     }

@@ -23,6 +23,24 @@ const LOSS_UNKNOWN: &str = "the source did not respond, so the number of missing
 const TOPICS_NOT_LISTED: &str =
     "the source's topics could not be listed, so a topic that was created just before the stop is not named";
 
+/// A topic can fail before or after its deletion, so its offsets are counted apart.
+fn describe_deletions(operation: &LinkOperation, cluster: &str) -> String {
+    let (mut deleted, mut in_doubt) = (0, 0);
+    for topic in operation.topics.values() {
+        let lost = topic.failback.as_ref().map_or(0, |method| method.lost());
+        match topic.state {
+            TopicState::Done => deleted += lost,
+            TopicState::Failed(_) => in_doubt += lost,
+            _ => {}
+        }
+    }
+    let offsets = |count| format!("{count} {} that only '{cluster}' held", plural(count, "offset"));
+    let deleted = (deleted > 0).then(|| format!(" It deleted {}.", offsets(deleted)));
+    let in_doubt = (in_doubt > 0)
+        .then(|| format!(" The failed topics may or may not still have {}.", offsets(in_doubt)));
+    deleted.into_iter().chain(in_doubt).collect()
+}
+
 pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow {
     let Facts { catalog, link, .. } = facts;
     let summary = summary(catalog, link, operation);
@@ -38,6 +56,14 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         let mirror = mirror.filter(|mirror| mirror.stopped().is_ok());
         stopped.extend(mirror);
         let (outcome, message) = match (catalog.topic_state(link, operation, name, topic), &topic.failback) {
+            (TopicState::Done, Some(_))
+                if topic.state.is_pending()
+                    && back
+                        .and_then(|back| back.mirrors.get(&topic.source_topic))
+                        .is_some_and(|new| new.has_unsettled_trim()) =>
+            {
+                (TopicOutcome::Pending, "the topic waits for the deletion of its diverged records".into())
+            }
             (TopicState::Done, Some(method)) => describe_failback(operation.kind, method, &overwritten),
             (TopicState::Done, None) => describe_stop(facts, mirror),
             (TopicState::Unchanged, _) => (TopicOutcome::Unchanged, "mirroring continues".into()),
@@ -103,11 +129,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
             protection::split_warning(catalog, link, stopped).map(|warning| format!(" Note that {warning}.")),
         );
     }
-    let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
-    if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
-        let offsets = plural(deleted, "offset");
-        total.push_str(&format!(" It deleted {deleted} {offsets} that only '{overwritten}' held."));
-    }
+    total.push_str(&describe_deletions(operation, &overwritten));
     let has_last_contact = assessed.as_ref().is_some_and(|assessed| assessed.loss.last_known_at.is_some());
     LinkOperationRow {
         waiting_for: if summary.state == OperationState::Running {

@@ -121,6 +121,7 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:reverse-and-pause-mirror", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:truncate-and-restore", Key(Operator, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors:create", Key(Operator, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/partitions:repair", Key(Operator, Cluster)),
     // The response contains the keys, values and headers of records.
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/divergent-records", Key(Operator, Cluster)),
 ];

@@ -26,6 +26,7 @@ pub(crate) mod overrides;
 pub(crate) mod preparation;
 pub(crate) mod recovery;
 pub(crate) mod relays;
+pub(crate) mod repair;
 pub(crate) mod replay;
 pub(crate) mod rescue;
 pub(crate) mod secret_keys;

@@ -31,7 +31,16 @@ fn mirror_end(node: &TestNode) -> Option<i64> {
 
 /// Returns a node that mirrors, and its backup.
 async fn backed_up() -> (TestNode, Engine, TempDir) {
+    back_up(with_recorded_link(Profile::default()).await.0).await
+}
+
+async fn backed_up_without_record() -> (TestNode, Engine, TempDir) {
     let (node, _) = with_recorded_link(Profile::default()).await;
+    node.set_config("recovery.record.enable", "false").await;
+    back_up(node).await
+}
+
+async fn back_up(node: TestNode) -> (TestNode, Engine, TempDir) {
     let engine = run(&node).await;
     node.create_mirror("orders").await;
     node.wait_for(MIRRORS, |_| mirror_end(&node) == Some(RECORDS)).await;
@@ -128,4 +137,45 @@ async fn an_operator_can_go_on_without_a_record_that_was_deleted_by_accident() {
     }
     node.wait_for(LINK, |_| mirror_end(&node) == Some(2 * RECORDS) && node.link().stamps.expects_record)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_without_a_record_finds_the_failover_in_its_mirrors() {
+    let (old, engine, backup) = backed_up_without_record().await;
+    complete(&old, OPERATION, "failover", json!({})).await;
+    old.west().with(|state| state.configure_topic("orders", "retention.ms", "3000000000000")).expect("valid");
+    old.west().write_until("orders", 1, RECORDS + 1);
+    let before = destination(&old);
+
+    let node = restore(&old, engine, backup).await;
+    assert_eq!(destination(&node), before);
+    assert_mentions(&risks(&node).await, &format!("orders[1] at offset {RECORDS}"));
+    let other_key =
+        node.put(&format!("{LINK}/configs/recovery.record.enable"), json!({"value": "false"})).await;
+    assert_eq!(other_key.status, 409, "{other_key:?}");
+    assert!(node.delete(LINK).await.status < 300);
+    assert_eq!(destination(&node), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stray_write_while_the_fleet_was_down_costs_one_confirmation() {
+    let (old, engine, backup) = backed_up_without_record().await;
+    old.west().write_until("orders", 1, RECORDS + 1);
+    let node = restore(&old, engine, backup).await;
+    assert_mentions(&risks(&node).await, "lockstep link resume east-west");
+    assert_eq!(mirror_end(&node), Some(RECORDS));
+
+    node.set_config("cluster.link.paused", "false").await;
+    sleep(ROUNDS).await;
+    assert_eq!(mirror_end(&node), Some(2 * RECORDS));
+    assert!(!node.link().is_taken() && node.link().mirrors["orders"].partitions[1].failure.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_without_a_record_goes_on_beside_a_known_stray_write() {
+    let (old, engine, backup) = backed_up_without_record().await;
+    old.west().write_until("orders", 1, RECORDS + 1);
+    sleep(ROUNDS).await;
+    std::fs::copy(old._directory.path().join("raft.redb"), backup.path().join("raft.redb")).expect("copied");
+    assert_eq!(mirror_end(&restore(&old, engine, backup).await), Some(2 * RECORDS));
 }

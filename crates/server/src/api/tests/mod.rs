@@ -42,6 +42,7 @@ mod preparation;
 mod recovery;
 mod refused_deletions;
 mod relays;
+mod repair;
 mod replay;
 mod resources;
 mod schemas;

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 77] = [
+const ROUTES: [&str; 78] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -70,6 +70,7 @@ const ROUTES: [&str; 77] = [
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/rescue",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/rescue",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/copies:replace",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/partitions:repair",
     "GET /lockstep/v1/clusters/{cluster}/recovery-records",
     "POST /lockstep/v1/clusters/{cluster}/recovery-records:recover",
     "POST /lockstep/v1/clusters/{cluster}/records:replay",

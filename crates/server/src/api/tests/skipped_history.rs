@@ -80,10 +80,12 @@ async fn the_failback_reports_no_deletion_that_a_late_producer_has_prevented() {
     assert!(node.post(&format!("{OPERATION}:failback"), body).await.status < 300);
     node.wait_for(OPERATION, |row| row["waiting_for"].to_string().contains("the deletion of the diverged"))
         .await;
+    assert_eq!(node.get(OPERATION).await.body["outcomes"][0]["outcome"], "PENDING");
     node.east().write_value_until("orders", 0, "late", END + 1);
     sleep(TRIM_SETTLES).await;
     let row = node.get(OPERATION).await.body;
     assert_eq!(row["outcomes"][0]["outcome"], "FAILED", "{row:#}");
+    assert_mentions(&row["total"], "may or may not still have 5 offsets");
     assert!(!row["total"].to_string().contains("deleted"), "{row:#}");
 }
 

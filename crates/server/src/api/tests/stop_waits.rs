@@ -120,3 +120,14 @@ async fn a_stop_that_no_node_runs_says_so() {
     begin(&node, "failover").await;
     assert_wait_soon_names(&node, "the Raft leader to name a manager").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_block_is_pending_until_its_acls_exist() {
+    let node = TestNode::mirroring().await;
+    super::mistakes::enforce_acls(node.east());
+    ignore::<kafka_protocol::messages::CreateAclsRequest>(node.east());
+    let reply = node.post(&format!("{OPERATION}:promote"), json!({"block_writes": true})).await;
+    assert_eq!(reply.body["operation"]["blocks_writes"], true, "{reply:?}");
+    sleep(4 * SECOND).await;
+    assert_eq!(node.get(OPERATION).await.body["operation"]["is_block_pending"], true);
+}

@@ -120,14 +120,18 @@ fn time_out(fixture: &mut Fixture) -> Result<()> {
     command.args(PROMOTE).args(["--block-timeout", "20s", "--wait"]).env("LOCKSTEP_URL", node.url());
     let mut terminal = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(terminal.stderr.take().context("no pipe")?).lines().map_while(Result::ok);
-    ensure!(lines.any(|line| line.contains(BLOCKED)), "the wait does not mention the block");
+    let names_block = |line: &str| line.contains(BLOCKED) || line.contains("Production is being blocked");
+    ensure!(lines.any(|line| names_block(&line)), "the wait does not mention the block");
     kill_process(Pid::from_child(&terminal), Signal::INT)?;
     ensure!(
-        lines.any(|line| line.contains(BLOCKED) && line.contains("--cancel")),
+        lines.any(|line| names_block(&line) && line.contains("--cancel")),
         "Ctrl-C does not mention the block"
     );
     ensure!(!terminal.wait()?.success(), "the interrupted command has succeeded");
-    ensure!(fixture.cli(&["status"])?.starts_with(BLOCKED), "the status does not mention the block");
+    tests::wait_until("the status shows the block", std::time::Duration::from_secs(10), || {
+        ensure!(fixture.cli(&["status"])?.starts_with(BLOCKED));
+        Ok(())
+    })?;
     wait_acls(&fixture.east, "DENY", &blocks(&TOPICS))?;
 
     let row = fixture.wait_ended(FORWARD, "CANCELLED")?;

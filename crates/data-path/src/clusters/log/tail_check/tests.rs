@@ -8,7 +8,8 @@ use super::*;
 use crate::clusters::log::batch_compare::tests::{batch_at, batch_with};
 
 const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 7, producer_epoch: 0 };
-const WRITER: WriterIdentity<'_> = WriterIdentity { producer: PRODUCER, fill: None, adopted_end: 0 };
+const WRITER: WriterIdentity<'_> =
+    WriterIdentity { producer: PRODUCER, fill: None, adopted_end: 0, is_repaired: false };
 
 fn writer_error(tail: &RawBatch) -> String {
     check_writer(Some(tail), WRITER).expect_err("the batch is foreign or displaced")

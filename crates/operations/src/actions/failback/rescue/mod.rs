@@ -29,6 +29,7 @@ use crate::views;
 
 /// The source's topics take no writes while their mirrors catch up, so the request gives up soon.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+const CANCELLATION_TIMEOUT: Duration = Duration::from_secs(15);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 
 /// Returns the link's running or latest rescue.
@@ -149,6 +150,7 @@ async fn cancel(api: &Api, link: &Link, blocker: &Blocker<'_>, validate_only: bo
             link.mirrors.values().chain(link.kept_copies.values()).filter(|mirror| mirror.stop.is_none());
         let topics = Topics::from_iter(unstopped.map(|mirror| mirror.name.clone()));
         blocker.await_lifted(&blocker.lift(&topics).await?).await?;
+        await_end(api, link).await?;
     }
     let mut row = RescueRow::new(
         if validate_only { OperationState::Planned } else { OperationState::Cancelled },
@@ -158,6 +160,21 @@ async fn cancel(api: &Api, link: &Link, blocker: &Blocker<'_>, validate_only: bo
         row.warnings.push(format!("'{}' may keep a part of each unfinished topic, and takes writes to it; the standby's copies stay whole", blocker.cluster));
     }
     Ok(row)
+}
+
+/// A cancelled rescue ends only when its topics take writes again.
+async fn await_end(api: &Api, link: &Link) -> ApiResult<()> {
+    let mut watch = api.consensus.watch();
+    let ended = watch.wait_for(|applied| {
+        applied.catalog.links.get(&link.id).is_none_or(|now| now.running_rescue().is_none())
+    });
+    tokio::time::timeout(CANCELLATION_TIMEOUT, ended).await.map(drop).map_err(|_| {
+        ApiError::conflict(format!(
+            "the rescue is cancelled, but its topics may still refuse writes, and Lockstep keeps trying; \
+             'lockstep status' shows the cause, and 'lockstep link rescue {}' the progress",
+            link.name
+        ))
+    })
 }
 
 /// Returns the rescue link. It only copies records and configs, and leaves the source's readers alone.

@@ -73,7 +73,8 @@ pub async fn destination_records(
     }
     let running = if has_ended { None } else { mirror.partitions.get(partition as usize) };
     let is_healthy = running.is_some_and(|known| known.failure.is_none());
-    let first = if is_healthy { i64::MAX } else { running.and_then(revert::first_difference).unwrap_or(0) };
+    let first =
+        if is_healthy { i64::MAX } else { running.and_then(|known| known.first_difference()).unwrap_or(0) };
     let offset = offset.max(first);
     let stopped = &revert::inverted(mirror);
     let route = FailbackRoute { link, stopped, back: link };

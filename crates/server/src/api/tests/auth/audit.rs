@@ -151,11 +151,11 @@ impl AuditedNode {
         let reset = format!("POST {CLUSTERS}/west/links/east-west/consumer-offsets:reset");
         let (_, event) =
             self.change(&reset, json!({"consumer_group_id": "a\nb"}), &["GROUP_OFFSETS_RESET"]).await;
-        assert_eq!(event["cause_message"], "consumer group 'a\\nb'");
+        assert_eq!(event["cause_message"], "request to reset consumer group 'a\\nb'");
         let late = format!("POST {CLUSTERS}/west/links/east-west/consumer-offsets:sync-late");
         let (_, event) =
             self.change(&late, json!({"consumer_group_id": "a"}), &["GROUP_OFFSETS_RESET"]).await;
-        assert_eq!(event["cause_message"], "consumer group 'a', forward on promoted topics");
+        assert_eq!(event["cause_message"], "request to move consumer group 'a' forward on promoted topics");
     }
 
     async fn operate_on_spare_link(&mut self) {
@@ -309,6 +309,8 @@ async fn every_changing_route_leaves_an_event_and_a_log_line_with_the_key() {
     audited.checked.push(format!("POST {CLUSTERS}/west/recovery-records:recover"));
     // A rescue needs a running engine, so `mistakes::rescue` checks its event.
     audited.checked.push(format!("POST {CLUSTERS}/west/links/east-west/rescue"));
+    // `repair` checks the event of a repair.
+    audited.checked.push(format!("POST {CLUSTERS}/west/links/east-west/mirrors/orders/partitions:repair"));
     // `replay` checks the event of a replay, and a digest changes nothing.
     audited.checked.extend(["replay", "digest"].map(|verb| format!("POST {CLUSTERS}/west/records:{verb}")));
     let token_secret = audited.change_fleet().await;

@@ -18,7 +18,7 @@ const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig del
      resetConsumerOffsets createMirror createMirrors deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs failOverLink promoteLink \
-     failBackLink revertLink replaceCopies rescueLink prepareLink clearOverrides replayRecords digestRecords";
+     failBackLink revertLink replaceCopies repairPartitions rescueLink prepareLink clearOverrides replayRecords digestRecords";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
      rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay recoverLink";
 

@@ -65,7 +65,7 @@ fn run(engine: Engine) -> (Engine, JoinHandle<()>) {
     (engine, tokio::spawn(async move { member.run().await }))
 }
 
-fn enforce_acls(cluster: &TestCluster) {
+pub(super) fn enforce_acls(cluster: &TestCluster) {
     let all = |kind: &ResourceType| Acl {
         resource_type: kind.code(),
         resource_name: "*".into(),

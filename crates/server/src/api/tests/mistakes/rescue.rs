@@ -354,3 +354,18 @@ async fn a_topic_that_is_being_rescued_cannot_be_deleted_at_the_standby() {
         assert_eq!(records(standby.east()), before);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_is_not_reported_while_the_topic_stays_closed() {
+    let standby = Standby::start(true).await;
+    standby.make(Mistake::DeleteRecords).await;
+    sleep(NOTICED_WITHIN).await;
+    standby.begin(of_topic()).await;
+    standby.east().join(GROUP).await;
+    sleep(NOTICED_WITHIN * 4).await;
+    let drop_all = |_: &broker::Caller, _: &kafka_protocol::messages::DeleteAclsRequest| broker::Fault::Drop;
+    standby.east().interceptors().add(drop_all);
+    let reply = standby.post(RESCUE, json!({"cancel": true})).await;
+    assert_ne!(denies(standby.east()), []);
+    assert_mentions(&reply.body["message"], "may still refuse writes");
+}
