@@ -1,11 +1,13 @@
 //! Compares a link's mirror topics with their sources, one partition at a time.
 //!
-//! The audit holds one record from each cluster at a time, so librdkafka's two bounded queues determine its
-//! memory use. For a mirror that was compacted early, it also holds a bounded number of key hashes.
+//! The audit holds one record from each cluster at a time, or a bounded set of small partitions, besides librdkafka's
+//! two bounded queues. For a mirror that was compacted early, it also holds a bounded number of key hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Instant;
+
+use rdkafka::message::OwnedMessage;
 
 use super::Side;
 use super::compaction::{KEYS_MAX, MissingRecords};
@@ -13,9 +15,11 @@ use super::comparison::{Comparison, Step};
 use super::extent::{self, Limit, LogRange, Note};
 use super::missing::{Cause, Missing, Retention};
 use super::rate_limiter::ReadRateLimiter;
+use super::read_ahead::{Held, ReadAhead};
 use super::reader::{Reader, VerifyReadError, record};
 use super::record::Record;
 use super::report::{PartitionReport, TopicReport};
+use super::stream::{Fetched, Stream};
 
 /// An upper bound on a record's size beyond its key, value and headers. A record in its own batch has a
 /// 61-byte batch header. Counting this overhead keeps many tiny records within the rate limit.
@@ -72,6 +76,7 @@ impl Audit<'_> {
     /// Compares the topics in order. Returns the reports so far and, if the audit ended early, the reason.
     pub fn run(&mut self, topics: &[MirrorTopic]) -> (Vec<TopicReport>, Option<AuditAborted>) {
         let mut reports = Vec::new();
+        let mut ahead = ReadAhead::new(self.source, self.mirror, self.limit, topics);
         for topic in topics {
             let mut report = TopicReport {
                 mirror_topic_name: topic.mirror_name.clone(),
@@ -79,7 +84,7 @@ impl Audit<'_> {
                 partitions: Vec::new(),
                 error: None,
             };
-            let result = self.compare_topic(topic, &mut report);
+            let result = self.compare_topic(topic, &mut report, &mut ahead);
             reports.push(report);
             if let Err(aborted) = result {
                 return (reports, Some(aborted));
@@ -88,8 +93,13 @@ impl Audit<'_> {
         (reports, None)
     }
 
-    fn compare_topic(&mut self, topic: &MirrorTopic, report: &mut TopicReport) -> Result<(), AuditAborted> {
-        let (source, mirror) = match self.partitions(topic) {
+    fn compare_topic<'t>(
+        &mut self,
+        topic: &'t MirrorTopic,
+        report: &mut TopicReport,
+        ahead: &mut ReadAhead<'t>,
+    ) -> Result<(), AuditAborted> {
+        let (source, mirror) = match ahead.partitions(topic).map_or_else(|| self.partitions(topic), Ok) {
             Ok(both) => both,
             Err(read_error) => return record_error(Err(read_error), &mut report.error),
         };
@@ -100,7 +110,12 @@ impl Audit<'_> {
                 (false, true) => PartitionReport::only_at(Side::Mirror, *partition),
                 _ => PartitionReport::new(*partition),
             };
-            let result = if at == (true, true) { self.compare_partition(topic, &mut row) } else { Ok(()) };
+            let mut result = Ok(());
+            if at == (true, true) {
+                let held = ahead.take(topic, *partition);
+                self.pace(std::mem::take(&mut ahead.wasted_bytes));
+                result = self.compare_partition(topic, &mut row, held);
+            }
             let ended = record_error(result, &mut row.error);
             report.partitions.push(row);
             ended?;
@@ -124,8 +139,10 @@ impl Audit<'_> {
         &mut self,
         topic: &MirrorTopic,
         row: &mut PartitionReport,
+        held: Option<Held>,
     ) -> Result<(), VerifyReadError> {
-        let (source, mirror) = self.logs(topic, row.partition)?;
+        let (source, mirror) =
+            held.as_ref().map_or_else(|| self.logs(topic, row.partition), |held| Ok(held.logs))?;
         (row.source_log, row.mirror_log) = (Some(source), Some(mirror));
         let extent = extent::extent(source, mirror, self.limit);
         row.notes = extent.notes.iter().map(ToString::to_string).collect();
@@ -138,7 +155,7 @@ impl Audit<'_> {
         row.notes
             .extend(comparison.outside_cut.iter().map(|range| Note::OutsideCut(range.clone()).to_string()));
         row.from_offset = Some(comparison.position());
-        let found = self.compare(topic, row, &mut comparison);
+        let found = self.compare(topic, row, &mut comparison, held.map(|held| held.records));
         self.source.stop();
         self.mirror.stop();
         if comparison.keyless_left_out > 0 {
@@ -181,10 +198,11 @@ impl Audit<'_> {
         topic: &MirrorTopic,
         row: &mut PartitionReport,
         comparison: &mut Comparison,
+        mut held: Option<[Vec<OwnedMessage>; 2]>,
     ) -> Result<Step, VerifyReadError> {
         let (from, mut missing) = (comparison.position(), MissingRecords::default());
         while !comparison.is_done() {
-            let result = self.read(topic, row.partition, comparison, &mut missing);
+            let result = self.read(topic, row.partition, comparison, &mut missing, held.take());
             match result {
                 Err(VerifyReadError::Deleted) => {}
                 Ok(Step::Equal) => break,
@@ -247,13 +265,18 @@ impl Audit<'_> {
         partition: i32,
         comparison: &mut Comparison,
         missing: &mut MissingRecords,
+        held: Option<[Vec<OwnedMessage>; 2]>,
     ) -> Result<Step, VerifyReadError> {
         let (at_source, at_mirror) = ((&*topic.source_name, partition), (&*topic.mirror_name, partition));
-        self.source.start(at_source.0, partition, comparison.position())?;
-        self.mirror.start(at_mirror.0, partition, comparison.position())?;
+        let from = comparison.position();
+        let [mut sources, mut mirrors] = match held {
+            Some(held) => held.map(|records| Stream::Held(records.into_iter())),
+            None => {
+                [Stream::start(self.source, at_source, from)?, Stream::start(self.mirror, at_mirror, from)?]
+            }
+        };
         // The mirror's next message, if it was read while the source's record was left out.
         let mut read_ahead = None;
-        let from = comparison.position();
         loop {
             let skipped = comparison.keyless_left_out + comparison.source_fillers + missing.count;
             if (comparison.records + skipped).is_multiple_of(PROGRESS_RECORDS) {
@@ -261,18 +284,18 @@ impl Audit<'_> {
                 (self.on_progress)(&Progress { topic: at_mirror.0, partition, from, position, to });
             }
             let (position, to) = (comparison.position(), comparison.to());
-            let source = self.source.next(at_source, position, to)?;
+            let source = sources.next(position, to)?;
             let mut mirror = match read_ahead.take() {
                 Some(message) => message,
-                None => self.mirror.next(at_mirror, position, to)?,
+                None => mirrors.next(position, to)?,
             };
-            let source = source.as_ref().map(record).transpose()?;
+            let source = source.as_ref().map(Fetched::record).transpose()?;
             // The offsets below this one are gaps, which the mirror may have filled.
             let gap_end = source.as_ref().map_or(i64::MAX, |source| {
                 source.offset + i64::from(source.is_filler() || comparison.may_be_left_out(source))
             });
             while let Some(message) = &mirror {
-                let found = record(message)?;
+                let found = message.record()?;
                 let is_substitute = found.is_substitute_tombstone();
                 if !(found.is_filler() || is_substitute)
                     || found.offset >= gap_end
@@ -285,9 +308,9 @@ impl Audit<'_> {
                 } else {
                     &mut comparison.mirror_fillers
                 }) += 1;
-                mirror = self.mirror.next(at_mirror, found.offset + 1, to)?;
+                mirror = mirrors.next(found.offset + 1, to)?;
             }
-            let found = mirror.as_ref().map(record).transpose()?;
+            let found = mirror.as_ref().map(Fetched::record).transpose()?;
             if let Some(source) = &source
                 && (comparison.skip_filler(source, found.as_ref())
                     || comparison.skip_left_out(source, found.as_ref())

@@ -15,10 +15,11 @@
 //! - `settings` converts a cluster's client configuration to librdkafka properties.
 //! - `token` supplies librdkafka with bearer tokens.
 //! - `reader` reads one cluster with librdkafka.
+//! - `read_ahead` reads small partitions in sets, and `stream` gives the audit their records or those of a reader.
 //! - `audit` compares both clusters, one partition at a time.
 //!
-//! Only `reader` requests records. The audit holds one record from each cluster, plus librdkafka's bounded
-//! queues. It cannot compare what librdkafka does not expose: batch boundaries, and the part of a header name
+//! Only `reader` requests records. The audit holds one bounded set of records from each cluster, plus
+//! librdkafka's bounded queues. It cannot compare what librdkafka does not expose: batch boundaries, and the part of a header name
 //! after a NUL character.
 
 // The documentation of a public module may link to its private parts.
@@ -32,10 +33,12 @@ mod completeness;
 pub mod extent;
 pub mod missing;
 pub mod rate_limiter;
+mod read_ahead;
 pub mod reader;
 pub mod record;
 pub mod report;
 pub mod settings;
+mod stream;
 pub mod token;
 
 use std::fmt;

@@ -81,9 +81,11 @@ impl VerifyCommand {
         retention: &mut RetentionReader,
     ) -> (Vec<TopicReport>, Option<AuditAborted>) {
         let mut bar = ProgressBar::start();
+        let mut passed = 0;
         let mut watch = |progress: &Progress<'_>| {
             let Progress { topic, partition, from, position, to } = *progress;
-            let number = topics.iter().take_while(|other| other.mirror_name != topic).count() + 1;
+            passed += topics[passed..].iter().take_while(|other| other.mirror_name != topic).count();
+            let number = passed + 1;
             let text = format!(
                 "topic {number} of {}: {topic}, partition {partition}: equal up to offset {position} of {to}",
                 topics.len()

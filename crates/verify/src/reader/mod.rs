@@ -2,6 +2,8 @@
 //!
 //! The reader never joins a consumer group and never commits offsets. Every wait has a timeout.
 
+pub(crate) mod sets;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +37,7 @@ const CONSUMER: [(&str, &str); 14] = [
     ("check.crcs", "true"),
     ("isolation.level", "read_committed"),
     // Keep fetches short, because the next partition waits for the previous partition's last fetch.
-    ("fetch.wait.max.ms", "50"),
+    ("fetch.wait.max.ms", "10"),
     // These limits allow a few MiB per cluster, and more does not increase throughput. A single larger batch
     // is still read.
     ("queued.max.messages.kbytes", "8192"),
@@ -383,7 +385,7 @@ fn check(error: &KafkaError) -> Result<(), VerifyReadError> {
 ///
 /// # Errors
 /// Fails if a header name is not valid UTF-8.
-pub fn record<'a>(message: &'a BorrowedMessage<'_>) -> Result<Record<'a>, VerifyReadError> {
+pub fn record(message: &impl Message) -> Result<Record<'_>, VerifyReadError> {
     let headers = match message.headers() {
         None => Vec::new(),
         Some(headers) => {
