@@ -67,7 +67,8 @@ impl Registry {
             context.check_not_read_only(name.subject)?;
             let subject = name.qualified();
             let is_default = subject == format!(":.{namespace}:{topic}-{kind}");
-            let (is_weak, is_frozen) = (lifecycle == "WEAK", wanted["frozen"] == true);
+            let (is_weak, is_frozen) =
+                (lifecycle == "WEAK", wanted["frozen"] == true || lifecycle == "STRONG");
             if !["key", "value"].contains(&kind) || (is_frozen && !is_default) || (is_weak && is_default) {
                 return Err(Error::INVALID_ASSOCIATION);
             }

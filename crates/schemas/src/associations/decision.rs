@@ -49,7 +49,7 @@ pub(super) struct Wanted {
     pub kind: String,
     pub subject: String,
     pub lifecycle: String,
-    pub was_frozen: bool,
+    pub is_weakened: bool,
 }
 
 /// The Kafka cluster ids, which are the namespaces of the clusters' topics.
@@ -78,14 +78,17 @@ impl Wanted {
     ) -> Self {
         let is_own = original.resource_namespace == namespaces.source;
         let version = format!("{}.{}", original.guid, original.update_ts.unwrap_or_default());
+        let namespace = if is_own { namespaces.destination } else { &original.resource_namespace };
+        // Current registries demand STRONG for the subject that is named after the topic, and refuse it for any other.
+        let is_strong = subject == format!(":.{namespace}:{}-{}", topic.name, original.association_type);
         Self {
             topic: topic.name.to_string(),
-            namespace: if is_own { namespaces.destination } else { &original.resource_namespace }.to_owned(),
+            namespace: namespace.to_owned(),
             id: format!("{COPY_ID}{version}.{}.{}", namespaces.destination, topic.name),
             kind: original.association_type.clone(),
             subject,
-            lifecycle: if original.lifecycle == "STRONG" { "STRONG" } else { "WEAK" }.to_owned(),
-            was_frozen: original.frozen,
+            lifecycle: if is_strong { "STRONG" } else { "WEAK" }.to_owned(),
+            is_weakened: !is_strong && (original.frozen || original.lifecycle == "STRONG"),
         }
     }
 }

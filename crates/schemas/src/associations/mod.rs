@@ -18,8 +18,8 @@ use crate::config::subject_conflict;
 use crate::registry::split_context;
 use crate::{Copier, Result};
 
-const FROZEN: &str = "the copies of frozen associations are not frozen, because only a subject that is named after the \
-                      destination's cluster id can be";
+const WEAKENED: &str = "the copies of strong or frozen associations are weak, because only a subject that is named after \
+                        the destination's cluster id can have a strong one";
 
 /// The topics whose associations a link copies.
 #[derive(Clone, Debug, Default)]
@@ -127,8 +127,8 @@ impl AssociationSync {
             let wanted = original.map(|original| {
                 Wanted::of(original, topic, subject_at_destination(copier, &original.subject), namespaces)
             });
-            if wanted.as_ref().is_some_and(|wanted| wanted.was_frozen) {
-                self.remarks.insert(FROZEN.to_owned());
+            if wanted.as_ref().is_some_and(|wanted| wanted.is_weakened) {
+                self.remarks.insert(WEAKENED.to_owned());
             }
             decisions.push(decide(wanted, &of_type(copies, kind), topic, namespaces));
         }

@@ -64,6 +64,21 @@ fn writes(remote: &Remote) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_copy_of_a_strong_association_is_weak() {
+    let (pair, subject) = (Pair::of(Confluent83, Confluent83).by_topic(), ":.east:invoices-value");
+    pair.source.register(subject, avro("amount"));
+    let body = json!({
+        "resourceName": "invoices", "resourceNamespace": "east", "resourceId": "1",
+        "associations": [{ "subject": subject, "lifecycle": "STRONG" }],
+    });
+    pair.source.call("POST", "/associations", &body);
+    let report = sync(&pair).await;
+    assert_eq!(conflicts(&report), []);
+    assert_eq!(found(&pair.destination, "east.invoices"), json!([["west", subject]]));
+    assert!(format!("{:?}", report.remarks).contains("are weak"), "{report:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_has_the_names_of_the_destination_and_follows_its_original() {
     for flavor in [Confluent82, Confluent83] {
         let pair = associated(flavor, flavor);
