@@ -1,10 +1,13 @@
-//! Recognises a Kubernetes resource in a file that should hold something else.
+//! Recognises a Kubernetes resource or a shadow link of Redpanda in a file that should hold something else.
 
 use serde_json::Value;
 
 /// The resource of Confluent for Kubernetes.
 const CLUSTER_LINK: &str = "ClusterLink";
 pub const MIRROR_MAKER: &str = "KafkaMirrorMaker2";
+/// The resource of Redpanda's operator. Its command line has a file without a kind, but with this section.
+const SHADOW_LINK: &str = "ShadowLink";
+const SHADOW_LINK_SECTION: &str = "topic_metadata_sync_options";
 /// Kubernetes allows no longer kind.
 const KIND_BYTES_MAX: usize = 63;
 
@@ -24,6 +27,9 @@ impl Resource {
             let value = value.split_whitespace().next().unwrap_or_default().trim_matches(['"', '\'', ',']);
             fields.push((name.trim().trim_matches(['"', '\'', '-', ' ']), value, depth));
         }
+        if fields.iter().any(|(name, ..)| *name == SHADOW_LINK_SECTION) {
+            return Some(Self { kind: SHADOW_LINK.to_owned() });
+        }
         if fields.iter().all(|(name, ..)| *name != "apiVersion") {
             return None;
         }
@@ -34,7 +40,7 @@ impl Resource {
         };
         let kinds = fields.into_iter().filter(|(name, value, _)| *name == "kind" && is_kind(value));
         let (_, kind, _) = kinds.min_by_key(|(_, kind, depth)| {
-            (![CLUSTER_LINK, MIRROR_MAKER].contains(kind), *kind == "List", *depth)
+            (![CLUSTER_LINK, MIRROR_MAKER, SHADOW_LINK].contains(kind), *kind == "List", *depth)
         })?;
         Some(Self { kind: kind.to_owned() })
     }
@@ -51,6 +57,9 @@ impl Resource {
                 "the file is Confluent's {CLUSTER_LINK} resource, which Lockstep does not read; check its clusters with \
                  their client properties files, and create its link with 'lockstep link create'"
             ),
+            SHADOW_LINK => "the file is a shadow link of Redpanda, which Lockstep does not read; check its clusters with their \
+                 client properties files, and create its link with 'lockstep link create'"
+                .to_owned(),
             MIRROR_MAKER => {
                 format!(
                     "the file is Strimzi's {MIRROR_MAKER} resource; convert it with 'lockstep import mm2 FILE'"
@@ -82,6 +91,8 @@ mod tests {
         ] {
             assert_eq!(kind(text).as_deref(), Some(CLUSTER_LINK), "{text}");
         }
+        let shadow = "name: standby\ntopic_metadata_sync_options:\n  interval: 30s";
+        assert_eq!(kind(shadow).as_deref(), Some(SHADOW_LINK));
         let owned = "apiVersion: v1\nmetadata:\n  ownerReferences:\n  - kind: Kafka\nkind: KafkaTopic";
         assert_eq!(kind(owned).as_deref(), Some("KafkaTopic"));
         for text in ["", "kind: ClusterLink", "# apiVersion: v1\nkind: A", "apiVersion: v1\nkind: hunter2!"] {

@@ -52,8 +52,8 @@ pub fn keys_of(config: &Value, place: &str) -> Vec<Setting> {
         .collect()
 }
 
-/// Reads every connector config in JSON documents, such as a request or a response of Kafka Connect's REST API.
-pub fn read_json(text: &str) -> Result<Settings, String> {
+/// Returns every connector config in JSON documents, such as a request or a response of Kafka Connect's REST API.
+pub fn configs_in(text: &str) -> Result<Vec<Vec<Setting>>, String> {
     kafka::text::check(text).map_err(|error| error.to_string())?;
     let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     let documents = documents.map_err(|error| format!("invalid JSON: {error}"))?;
@@ -68,7 +68,7 @@ pub fn read_json(text: &str) -> Result<Settings, String> {
             _ => {}
         }
     }
-    read(configs)
+    Ok(configs)
 }
 
 /// Returns JSON with spaces in place of its comments, so that an error still has the right line and column.
@@ -135,7 +135,9 @@ pub fn read(configs: Vec<Vec<Setting>>) -> Result<Settings, String> {
         ));
     }
     if sources.is_empty() {
-        return Err(format!("no connector has {CLASS}=MirrorSourceConnector, so no topic is copied"));
+        return Err(format!(
+            "no connector has {CLASS}=MirrorSourceConnector, so no topic is copied; give that connector's file too"
+        ));
     }
     let mut checkpoints = vec![Vec::new(); sources.len()];
     for other in others {

@@ -5,6 +5,7 @@ mod connectors;
 mod filters;
 mod flow;
 mod java_regex;
+mod layouts;
 mod link;
 mod patterns;
 mod policy;
@@ -19,7 +20,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ::settings::link_keys::TOPIC_PREFIX;
 use clap::{Args, Subcommand};
 
 use self::cluster::Clusters;
@@ -50,36 +50,103 @@ enum Tool {
     /// Print the file for 'lockstep apply' that replaces a MirrorMaker 2 configuration
     #[command(after_help = EXAMPLE)]
     Mm2 {
-        /// mm2.properties, Strimzi's KafkaMirrorMaker2 resource, Kafka Connect's connector configs, or - for stdin
-        file: PathBuf,
+        /// mm2.properties, Strimzi's KafkaMirrorMaker2 resource, Kafka Connect's connector configs, or - for stdin.
+        /// Resources and connectors may be in several files
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
     },
 }
 
 impl ImportCommand {
     pub fn run(self) -> Result<(), Failure> {
-        let Tool::Mm2 { file } = self.tool;
-        let (document, report) = import(&file::read_text(&file)?)
-            .map_err(|problems| Failure::new(format!("cannot import {}:\n{problems}", file.display())))?;
+        let Tool::Mm2 { files } = self.tool;
+        let texts = files.iter().map(|path| Ok((path.display().to_string(), file::read_text(path)?)));
+        let texts = texts.collect::<Result<Vec<_>, Failure>>()?;
+        let settings = match &texts[..] {
+            [(_, text)] => read(text),
+            several => read_several(several),
+        };
+        let names = Vec::from_iter(texts.iter().map(|(name, _)| name.as_str())).join(", ");
+        let (document, report) = settings
+            .and_then(convert)
+            .map_err(|problems| Failure::new(format!("cannot import {names}:\n{problems}")))?;
         output::print_message(&report.join("\n"));
         let yaml = document.to_yaml()?;
         output::show(Format::Human, &serde_json::Value::Null, || yaml)
     }
 }
 
-/// Reads the keys from any of the forms in which MirrorMaker 2 is configured.
-fn read(text: &str) -> Result<Settings, String> {
-    let is_kind = |line: &str| {
-        !line.trim_start().starts_with('#') && line.contains("kind") && line.contains(strimzi::KIND)
-    };
-    let json = connectors::without_comments(text);
-    let is_json = json.trim_start().starts_with(['{', '[']);
-    let text = if is_json { &json } else { text };
-    if text.lines().any(is_kind) {
-        return strimzi::read(text);
+/// The forms in which MirrorMaker 2 is configured. JSON has lost its comments.
+enum Form {
+    Strimzi(String),
+    Json(String),
+    Properties,
+}
+
+impl Form {
+    fn of(text: &str) -> Self {
+        let is_kind = |line: &str| {
+            !line.trim_start().starts_with('#') && line.contains("kind") && line.contains(strimzi::KIND)
+        };
+        let json = connectors::without_comments(text);
+        let is_json = json.trim_start().starts_with(['{', '[']);
+        let text = if is_json { json } else { text.to_owned() };
+        match (text.lines().any(is_kind), is_json) {
+            (true, _) => Self::Strimzi(text),
+            (false, true) => Self::Json(text),
+            (false, false) => Self::Properties,
+        }
     }
-    let settings = if is_json { connectors::read_json(text) } else { read_properties(text) };
+}
+
+/// Reads the keys of one file.
+fn read(text: &str) -> Result<Settings, String> {
+    let settings = match Form::of(text) {
+        Form::Strimzi(text) => return strimzi::read(&file::parse_yaml(&text)?),
+        Form::Json(json) => connectors::configs_in(&json).and_then(connectors::read),
+        Form::Properties => read_properties(text),
+    };
     let expected = format!("mm2.properties, connector configs or a {} resource", strimzi::KIND);
     settings.map_err(|problem| Resource::find(text).map_or(problem, |resource| resource.refusal(&expected)))
+}
+
+/// Reads the resources or the connectors of several files, each given with its name.
+fn read_several(files: &[(String, String)]) -> Result<Settings, String> {
+    let (mut resources, mut configs, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, text) in files {
+        let in_file = |problem: String| format!("{name}: {problem}");
+        let mut found = match Form::of(text) {
+            Form::Strimzi(text) => {
+                resources.extend(file::parse_yaml::<serde_json::Value>(&text).map_err(in_file)?);
+                continue;
+            }
+            Form::Json(json) => connectors::configs_in(&json).map_err(in_file)?,
+            Form::Properties => {
+                let properties = Settings::from_properties(text);
+                refusals.extend(properties.refusals.into_iter().map(in_file));
+                let is_connector = properties.all.iter().any(|setting| setting.key == connectors::CLASS);
+                Vec::from_iter(is_connector.then_some(properties.all))
+            }
+        };
+        if found.is_empty() {
+            return Err(in_file(format!(
+                "has neither {} nor a {} resource; import each mm2.properties alone",
+                connectors::CLASS,
+                strimzi::KIND
+            )));
+        }
+        found.iter_mut().flatten().for_each(|setting| setting.label.insert_str(0, &format!("{name}: ")));
+        configs.extend(found);
+    }
+    let mut settings = match (resources.is_empty(), configs.is_empty()) {
+        (true, _) => connectors::read(configs)?,
+        (false, true) => strimzi::read(&resources)?,
+        (false, false) => {
+            return Err("the files have both resources and connector configs; import each kind alone".into());
+        }
+    };
+    settings.refusals.extend(refusals);
+    Ok(settings)
 }
 
 fn read_properties(text: &str) -> Result<Settings, String> {
@@ -130,6 +197,11 @@ fn check_aliases(aliases: &BTreeSet<String>) -> Result<(), String> {
     }
 }
 
+#[cfg(test)]
+fn import(text: &str) -> Result<(Document, Vec<String>), String> {
+    convert(read(text)?)
+}
+
 /// Names the links and writes them.
 fn links(drafts: Vec<Draft>, settings: &mut Settings) -> Vec<LinkSpec> {
     let (mut links, mut names) = (Vec::<LinkSpec>::new(), BTreeSet::new());
@@ -164,27 +236,8 @@ fn problems_of_apply(document: &Document) -> Result<Vec<String>, String> {
     Ok(reader.problems)
 }
 
-/// Returns a warning for each two links that mirror unprefixed topics in opposite directions.
-fn opposite_flows(links: &[LinkSpec]) -> Vec<String> {
-    let unprefixed = || links.iter().filter(|link| !link.configs.contains_key(TOPIC_PREFIX.name));
-    let warning = |link: &LinkSpec| {
-        let back = unprefixed().find(|back| {
-            back.source.as_ref() == Some(&link.destination) && link.source.as_ref() == Some(&back.destination)
-        })?;
-        (link.name < back.name).then(|| {
-            format!(
-                "links '{}' and '{}': a topic that clients write on both clusters cannot be mirrored under its own \
-                 name; give each link a {}",
-                link.name, back.name, TOPIC_PREFIX.name
-            )
-        })
-    };
-    unprefixed().filter_map(warning).collect()
-}
-
 /// Returns the document, and the lines that say what became of each key.
-fn import(text: &str) -> Result<(Document, Vec<String>), String> {
-    let mut settings = read(text)?;
+fn convert(mut settings: Settings) -> Result<(Document, Vec<String>), String> {
     check_aliases(&settings.aliases)?;
     let (mut clusters, mut drafts) = (Clusters::default(), Vec::new());
     let (mut scopes, mut off) = (BTreeSet::new(), Vec::new());
@@ -207,6 +260,7 @@ fn import(text: &str) -> Result<(Document, Vec<String>), String> {
             "no flow is enabled; set SOURCE->TARGET.enabled=true with two aliases from 'clusters'".into(),
         );
     }
+    settings.warnings.extend(layouts::review(&mut drafts));
     let document = Document { clusters: clusters.finish(&mut settings), links: links(drafts, &mut settings) };
     if settings.refusals.is_empty() {
         settings.refusals = problems_of_apply(&document)?;
@@ -214,7 +268,6 @@ fn import(text: &str) -> Result<(Document, Vec<String>), String> {
     if !settings.refusals.is_empty() {
         return Err(distinct(&settings.refusals).join("\n"));
     }
-    settings.warnings.extend(opposite_flows(&document.links));
     let mut report = settings.report(&Vec::from_iter(scopes), &off);
     report.extend(settings.warnings.iter().map(|warning| format!("warning: {warning}")));
     report.push(

@@ -5,12 +5,10 @@ use serde_json::Value;
 use super::connectors::{Connector, keys_of};
 use super::settings::{Setting, Settings, items, text_of};
 use super::strimzi_cluster;
-use crate::declarative::file::parse_yaml;
 
 pub const KIND: &str = crate::kubernetes::MIRROR_MAKER;
 
-pub fn read(text: &str) -> Result<Settings, String> {
-    let documents = parse_yaml::<Value>(text)?;
+pub fn read(documents: &[Value]) -> Result<Settings, String> {
     let resources = documents.iter().flat_map(|document| items(&document["items"]).iter().chain([document]));
     let resources: Vec<&Value> = resources.filter(|resource| resource["kind"] == KIND).collect();
     let mut mirrors = resources.iter().flat_map(|resource| items(&resource["spec"]["mirrors"]));
