@@ -19,6 +19,8 @@ pub struct Coverage<'a> {
     /// A selected topic without a mirror has a risk of its own.
     selected_topics: Filters,
     others: Vec<OtherLink<'a>>,
+    /// The source topics of the link's running mirrors.
+    own_topics: BTreeSet<&'a str>,
 }
 
 struct OtherLink<'a> {
@@ -63,17 +65,33 @@ impl<'a> Coverage<'a> {
             Some(json) if link.auto_creates_mirrors() => Filters::parse_topics(json).unwrap_or_default(),
             _ => Filters::default(),
         };
-        Some(Self { groups, checked_elsewhere, selected_topics, others: others.collect() })
+        let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced());
+        let own_topics = running.map(|mirror| &*mirror.source_topic).collect();
+        Some(Self { groups, checked_elsewhere, selected_topics, others: others.collect(), own_topics })
     }
 
-    /// Returns true if the link selects the group, and [`Self::check`] may report one of its offsets.
+    /// Returns true if no filter of any link between the clusters has the group, and this link does not exclude it.
+    fn is_overlooked(&self, group: &str) -> bool {
+        !self.groups.includes(group)
+            && !self.groups.excludes(group)
+            && !self.others.iter().any(|other| other.groups.includes(group))
+    }
+
+    /// Returns true if [`Self::check`] may report one of the group's offsets.
     pub fn needs_check(&self, group: &str) -> bool {
-        self.groups.includes_specifically(group)
+        self.is_overlooked(group)
+            || self.groups.includes_specifically(group)
             || (self.groups.includes(group) && self.others.iter().any(|other| !other.groups.includes(group)))
     }
 
-    /// Adds a selected group's offsets in a source topic to `found`, if they are a risk.
+    /// Adds a group's offsets in a source topic to `found`, if they are a risk.
     pub fn check(&self, group: &str, topic: &str, found: &mut UnsyncedOffsets) {
+        if self.is_overlooked(group) {
+            if self.own_topics.contains(topic) {
+                found.overlooked.add(group, topic);
+            }
+            return;
+        }
         let mirroring = || self.others.iter().filter(|other| other.by_source_topic.contains_key(topic));
         if self.checked_elsewhere.contains(topic) || mirroring().any(|other| other.groups.includes(group)) {
             return;
@@ -96,6 +114,8 @@ pub struct UnsyncedOffsets {
     links: BTreeSet<Arc<str>>,
     /// The offsets that an operator's settings leave out.
     left_out: Offsets,
+    /// The offsets in the link's own topics of groups that no filter mentions.
+    overlooked: Offsets,
 }
 
 impl UnsyncedOffsets {
@@ -106,10 +126,19 @@ impl UnsyncedOffsets {
                 "no link syncs these offsets, because the topics are on link {links}, which does not select the groups"
             )));
         }
-        let detail =
-            "no link syncs these offsets of selected groups, because the links' settings leave them out";
-        (!self.left_out.groups.is_empty())
-            .then(|| ObservedRisk { is_chosen: true, ..self.left_out.risk(detail) })
+        let notices = [
+            (
+                &self.overlooked,
+                "these groups read the link's topics, but its filters do not select them; select them with --groups, or \
+                 leave them out with --exclude-groups",
+            ),
+            (
+                &self.left_out,
+                "no link syncs these offsets of selected groups, because the links' settings leave them out",
+            ),
+        ];
+        let (offsets, detail) = notices.into_iter().find(|(offsets, _)| !offsets.groups.is_empty())?;
+        Some(ObservedRisk { is_chosen: true, ..offsets.risk(detail) })
     }
 }
 

@@ -70,3 +70,17 @@ fn a_link_to_a_third_cluster_does_not_help_and_an_opposite_link_has_its_own_chec
         Link { source_cluster_id: "b".into(), destination_cluster_id: "a".into(), ..link("clicks", &[]) };
     assert_eq!(severity(&own, opposite), "none");
 }
+
+#[test]
+fn a_reader_that_no_filter_mentions_is_named() {
+    for (own, other, expected) in [
+        (&["ap"][..], &[][..], "notice"),
+        (&["ap", "-app"], &[], "none"),
+        (&["app"], &[], "none"),
+        // The other link reports it.
+        (&["ap"], &["app"], "none"),
+    ] {
+        assert_eq!(severity(&link("clicks", own), link("out", other)), expected, "{own:?} and {other:?}");
+    }
+    assert_eq!(severity(&link("out", &["ap"]), link("other", &[])), "none");
+}
