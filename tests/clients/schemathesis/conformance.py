@@ -1,7 +1,8 @@
 """Checks a node against its own /openapi.json with schemathesis.
 
 Usage: conformance.py URL EAST_BOOTSTRAP WEST_BOOTSTRAP, with an admin's key in API_KEY. The east cluster has the
-topics `orders`, `payments` and `written`. West's `written` gets a foreign record once it is mirrored.
+topics `orders`, `payments`, `written` and `lost`. Once they are mirrored, west's `written` gets a foreign record,
+and east's `lost` is deleted.
 
 Generated requests can name any address. Run this only through the test module `openapi_conformance`, which
 puts the node into a network namespace that has no other servers.
@@ -118,8 +119,9 @@ def call_every_operation():
     """Walks through the life of each resource, because a generated request rarely succeeds."""
     node = call("listNodes")["data"][0]["name"]
     call("createRelay", {"name": "site"})
+    later = ("listDivergentRecords", "showLinkOperation", "showRescue")
     for method, operation in operations():
-        if method == "get" and operation["operationId"] not in ("listDivergentRecords", "showLinkOperation"):
+        if method == "get" and operation["operationId"] not in later:
             call(operation["operationId"], node=node)
     call("deleteRelay", relay="site")
     call("showLink", query={"include_tasks": "true"})
@@ -171,7 +173,11 @@ def call_every_operation():
     wait_for_status("FAILED", topic="written")
     assert call("repairPartitions", {}, {"validate_only": "true"}, topic="written")["partitions"]
     call("deleteMirror", query={"delete_topic": "true"}, topic="written")
-    call("rescueLink", {})
+    call("createMirror", {"source_topic_name": "lost"})
+    lost = {"topics": ["lost"]}
+    wait_until("a rescue is possible", lambda: call("rescueLink", lost, {"validate_only": "true"})["state"] == "PLANNED")
+    call("rescueLink", lost)
+    wait_until("the rescue has ended", lambda: call("showRescue")["state"] == "DONE")
     call("failOverLink")
     wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")
     call("revertLink", {}, {"validate_only": "true"})

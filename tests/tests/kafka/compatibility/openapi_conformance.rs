@@ -39,7 +39,7 @@ fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {
         runtime.block_on(TcpCluster::listen(IpAddr::V4(Ipv4Addr::LOCALHOST), &[0], settings, system_clock()))
     };
     let (east, west) = (start("id-east")?, start("id-west")?);
-    for topic in ["orders", "payments", "written"] {
+    for topic in ["orders", "payments", "written", "lost"] {
         east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
         write_keyed(&east.bootstrap, topic, 0, 10)?;
     }
@@ -54,11 +54,17 @@ fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {
     command.env("API_KEY", key.trim()).env("no_proxy", "*").current_dir(directory);
     let log = directory.join("schemathesis.log");
     let mut script = Process::spawn("schemathesis", command, &log)?;
-    let mirrored = || west.cluster.with(|state| state.partition("written", 0).map(|found| found.log.end()));
-    if tests::poll_until(MIRROR_LIMIT, Duration::from_millis(200), || mirrored().filter(|end| *end == 10))
-        .is_some()
-    {
+    let mut is_mirrored = |topic: &str| {
+        let end = || west.cluster.with(|state| state.partition(topic, 0).map(|found| found.log.end()));
+        let outcome =
+            || (end() == Some(10)).then_some(true).or_else(|| script.check_running().err().map(|_| false));
+        tests::poll_until(MIRROR_LIMIT, Duration::from_millis(200), outcome) == Some(true)
+    };
+    if is_mirrored("written") {
         write_keyed(&west.bootstrap, "written", 0, 1)?;
+    }
+    if is_mirrored("lost") {
+        east.cluster.with(|state| state.delete_topic("lost"));
     }
     let status = script.wait(RUN_LIMIT)?;
     ensure!(status.success(), "the node differs from its description:\n{}", fs::read_to_string(log)?);
