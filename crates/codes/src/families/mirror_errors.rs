@@ -92,11 +92,10 @@ pub const MIRROR_ERRORS: Family = Family {
         },
         Code {
             name: "UNSUPPORTED_MESSAGE_FORMAT",
-            meaning: "The source has records in a format from before Kafka 0.11, or records that cannot be \
-                decoded. A parked partition has met records without a key, which its compacted topic \
-                rejects.",
+            meaning: "The source has records that cannot be decoded. A parked partition has met records without a \
+                key, which its compacted topic rejects.",
             consequence: "The partition stops before those records.",
-            fix: "Rewrite the source topic in the current format. To keep the mirrored records as an \
+            fix: "Check whether a Kafka consumer can read those records. To keep the mirrored records as an \
                 ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. For a parked partition, \
                 see docs/reference/codes.md#records-without-a-key-in-a-compacted-topic.",
         },

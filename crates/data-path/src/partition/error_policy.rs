@@ -213,10 +213,6 @@ fn on_unmirrorable_batch(unmirrorable: &UnmirrorableBatch) -> ErrorAction {
         UnmirrorableBatch::Corrupt { offset, reason } => ErrorAction::Retry {
             message: format!("the source sent a corrupt batch at offset {offset}: {reason}"),
         },
-        UnmirrorableBatch::OldFormat { offset, magic } => unsupported(
-            *offset,
-            format!("the batch at offset {offset} has message format {magic}, which predates Kafka 0.11"),
-        ),
         UnmirrorableBatch::Unreadable { offset, reason } => unsupported(
             *offset,
             format!(
@@ -310,8 +306,6 @@ mod tests {
         };
         let unreadable = UnmirrorableBatch::Unreadable { offset: 7, reason: "zstd".into() };
         assert_eq!(fails(unreadable), (MirrorError::UnsupportedMessageFormat, 7));
-        let old = UnmirrorableBatch::OldFormat { offset: 7, magic: 1 };
-        assert_eq!(fails(old), (MirrorError::UnsupportedMessageFormat, 7));
         let corrupt =
             FetchStopReason::Unmirrorable(UnmirrorableBatch::Corrupt { offset: 1, reason: "CRC".into() });
         assert!(matches!(on_fetch_stop(&corrupt), ErrorAction::Retry { .. }));

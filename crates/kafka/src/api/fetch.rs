@@ -21,6 +21,7 @@ use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, KnownTags, Since, Str, Tags, Until};
 use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, PendingResponse};
+use crate::record::legacy;
 use crate::record::split::AbortedTxn;
 
 /// Version 13 (Kafka 3.1 and later) identifies topics by id. A recreated topic then causes an error and is
@@ -112,7 +113,8 @@ pub struct FetchedPartition {
     pub preferred_read_replica: Option<i32>,
     /// The aborted transactions that overlap `records`. The list is empty for a `read_uncommitted` fetch.
     pub aborted: Vec<AbortedTxn>,
-    /// Complete batches, possibly followed by a truncated one. The bytes share the response frame.
+    /// Complete batches, possibly followed by a truncated one. The bytes share the response frame, unless they
+    /// began with messages of an old format, which are converted.
     pub records: Bytes,
 }
 
@@ -387,7 +389,7 @@ impl FetchSession {
                 log_start_offset: p.log_start_offset,
                 preferred_read_replica: Some(p.preferred_read_replica.0).filter(|broker| *broker >= 0),
                 aborted: p.aborted_transactions.into_iter().flatten().map(aborted).collect(),
-                records: p.records.unwrap_or_default(),
+                records: legacy::upgrade(p.records.unwrap_or_default()),
             }));
         }
         if self.id == 0 {

@@ -13,7 +13,7 @@ use crate::record::expansion::{Charge, STEP_BYTES};
 pub const NONE: i16 = 0;
 pub const GZIP: i16 = 1;
 const SNAPPY: i16 = 2;
-const LZ4: i16 = 3;
+pub const LZ4: i16 = 3;
 const ZSTD: i16 = 4;
 
 /// The bits of a batch's attributes that hold the codec.

@@ -12,6 +12,7 @@ pub mod filler;
 pub mod filler_timestamp;
 pub mod fingerprint;
 pub mod keyless;
+pub(crate) mod legacy;
 mod max_timestamp;
 mod pad;
 pub(crate) mod piece;

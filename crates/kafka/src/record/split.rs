@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
+use crate::record::legacy::{self, Unconvertible};
 use crate::record::pad::Padder;
 pub use crate::record::pad::{PadFillers, Padding};
 pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
@@ -25,8 +26,6 @@ const REENCODED_BYTES_MIN: usize = 512 * 1024;
 /// A batch that cannot be mirrored. Splitting stops at such a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnmirrorableBatch {
-    /// The batch has magic 0 or 1, so it was written in the format from before Kafka 0.11.
-    OldFormat { offset: i64, magic: u8 },
     /// The bytes are damaged or are not a valid batch.
     Corrupt { offset: i64, reason: String },
     /// The batch must be re-encoded, but its records cannot be read.
@@ -138,12 +137,20 @@ pub fn split_with(
                 break;
             }
         };
-        let bytes = records.slice(at..at + total_bytes);
+        let entry = records.slice(at..at + total_bytes);
         at += total_bytes;
-        if magic != 2 {
-            split.unmirrorable = Some(UnmirrorableBatch::OldFormat { offset: position, magic });
-            break;
-        }
+        let bytes =
+            match if magic == 2 { Ok(entry) } else { legacy::convert(&entry).map(|batch| batch.bytes) } {
+                Ok(bytes) => bytes,
+                Err(why) => {
+                    let (offset, reason) = (position, why.to_string());
+                    split.unmirrorable = Some(match why {
+                        Unconvertible::Damaged => UnmirrorableBatch::Corrupt { offset, reason },
+                        Unconvertible::Invalid(_) => UnmirrorableBatch::Unreadable { offset, reason },
+                    });
+                    break;
+                }
+            };
         let header = batch::parse(&bytes);
         if let Err(reason) = check(&header, &bytes, previous_end) {
             split.unmirrorable = Some(UnmirrorableBatch::Corrupt { offset: position, reason });

@@ -12,5 +12,6 @@ pub(crate) mod masked_destinations;
 pub(crate) mod masked_sources;
 pub(crate) mod matrix;
 pub(crate) mod old_brokers;
+mod old_formats;
 pub(crate) mod openapi_conformance;
 mod roles;

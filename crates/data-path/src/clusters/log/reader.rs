@@ -128,9 +128,6 @@ impl<'a> CommittedRecordReader<'a> {
             Some(UnmirrorableBatch::Corrupt { reason, .. }) => Err(retriable(&reason)),
             Some(UnmirrorableBatch::Unreadable { reason, .. }) => Err(self.unreadable(reason)),
             Some(UnmirrorableBatch::PrefixFillers { .. }) => Err(retriable(&"its prefix is not trimmed yet")),
-            Some(UnmirrorableBatch::OldFormat { magic, .. }) => {
-                Err(self.unreadable(format!("message format {magic}")))
-            }
         }
     }
 

@@ -30,6 +30,14 @@ pub struct Security {
 }
 
 impl Security {
+    /// Returns true for a login with an identity of AWS IAM. Amazon MSK applies no ACL to such identities.
+    pub fn uses_aws_iam(&self) -> bool {
+        matches!(
+            self.sasl.as_ref().map(|sasl| &sasl.credentials),
+            Some(Credentials::Cloud(CloudSettings { provider: cloud::Provider::Aws(_), .. }))
+        )
+    }
+
     pub(super) fn from_configs(configs: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let keys = Keys(configs);
         let protocol = keys.keyword("security.protocol")?.unwrap_or("PLAINTEXT").to_ascii_uppercase();

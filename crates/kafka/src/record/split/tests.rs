@@ -157,9 +157,6 @@ fn an_unmirrorable_batch_stops_the_split_and_reports_its_offset() {
         matches!(after(compacted).1, Some(UnmirrorableBatch::Corrupt { offset: 2, .. })),
         "more records than offsets"
     );
-    let mut old = batch(2, 1, 0, b"x");
-    old[16] = 1;
-    assert_eq!(after(old), (vec!["0".into()], Some(UnmirrorableBatch::OldFormat { offset: 2, magic: 1 })));
 }
 
 #[test]
@@ -264,17 +261,6 @@ fn log_append_time_becomes_create_time() {
     assert_eq!(
         (batch.header.base_timestamp, batch.header.max_timestamp),
         (1_700_000_000_009, 1_700_000_000_009)
-    );
-}
-
-#[test]
-fn a_small_message_in_an_old_format_is_detected() {
-    let mut message = vec![0u8; 30];
-    message[8..12].copy_from_slice(&18i32.to_be_bytes());
-    message[16] = 1;
-    assert_eq!(
-        split_and_format(message, 0),
-        (vec![], Some(UnmirrorableBatch::OldFormat { offset: 0, magic: 1 }))
     );
 }
 
