@@ -180,7 +180,8 @@ fn add_topic_configs(page: &mut Page) {
     let (old_bound, unlimited) = topic::BOUND_BEFORE_3_6;
     let held = topic::HELD.into_iter().map(|(key, value)| [code(key), code(value)]);
     let old = [format!("`{old_bound}` (instead of the two bounds, before Kafka 3.6)"), code(unlimited)];
-    page.table(["Topic config", "Value"], held.chain([old]));
+    let new = [format!("`{}` (from Kafka 4.4 on)", topic::RECORD_LIMIT.0), code(topic::RECORD_LIMIT.1)];
+    page.table(["Topic config", "Value"], held.chain([old, new]));
 }
 
 fn add_value_formats(page: &mut Page) {

@@ -116,6 +116,9 @@ async fn topics_to_block(
     if written.is_empty() {
         return Ok(written);
     }
+    if source.config().security.uses_aws_iam() {
+        return Ok(give_up(context, write_block::IAM_IGNORES_ACLS));
+    }
     let without_acl = match write_block::open_topics(source, &written).await {
         Ok(without_acl) => without_acl,
         Err(error) if error.code().is_some() || error.is_beyond_limits() => {

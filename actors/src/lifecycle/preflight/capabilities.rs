@@ -119,17 +119,28 @@ impl<'a> Destination<'a> {
     }
 
     /// A restore deletes the topic, so it must not begin unless the new mirror can be completed.
-    pub fn check_restore(&self, has_prefix: bool, method: GapFill) -> Result<(), PreflightError> {
+    pub fn check_restore(&self, has_prefix: bool) -> Result<(), PreflightError> {
         self.require(&[Capability::DeleteTopics], "")?;
         if has_prefix {
             self.require(&[Capability::DeleteRecords], "The new source does not start at offset 0.")?;
         }
-        match method {
-            GapFill::Control | GapFill::FirstCopy => {
-                self.require_markers("The new source may have gaps, for example from its fence.")
-            }
-            _ => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// Returns true if `method` needs markers for a gap, and the cluster takes none.
+    pub fn cannot_fill(&self, method: GapFill) -> bool {
+        matches!(method, GapFill::Control | GapFill::FirstCopy)
+            && self.capabilities.marker_obstacle().is_some()
+    }
+
+    /// Refuses a failback or a revert whose new source has gaps. `link` is the one that the operator has named.
+    pub fn refuse_gaps(&self, gaps: &str, link: &Link) -> Result<(), PreflightError> {
+        let context = format!(
+            "The new source {gaps}. To fill gaps with empty records that consumers see, run 'lockstep link update {} \
+             --cluster {} --config gap.fill=record', and repeat the command.",
+            link.name, link.destination
+        );
+        self.require(self.capabilities.marker_obstacle().as_slice(), &context)
     }
 }
 
@@ -182,10 +193,9 @@ mod tests {
 
     #[test]
     fn no_topic_is_deleted_for_a_restore_that_could_not_be_completed() {
-        let restore = |lacking, has_prefix, method| without(lacking).check_restore(has_prefix, method);
-        assert!(restore(Capability::DeleteRecords, true, GapFill::Control).is_err());
-        assert!(restore(Capability::DeleteRecords, false, GapFill::Control).is_ok());
-        assert!(restore(Capability::Markers, false, GapFill::Control).is_err());
-        assert!(restore(Capability::Markers, false, GapFill::Record).is_ok());
+        assert!(without(Capability::DeleteRecords).check_restore(true).is_err());
+        assert!(without(Capability::DeleteRecords).check_restore(false).is_ok());
+        assert!(without(Capability::Markers).cannot_fill(GapFill::Control));
+        assert!(!without(Capability::Markers).cannot_fill(GapFill::Record));
     }
 }

@@ -5,7 +5,7 @@ use data_path::config::topic::Values;
 /// The configs that move a topic's older segments to remote storage: Apache Kafka's, Confluent's and Redpanda's.
 const ENABLE_KEYS: [&str; 3] = ["remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write"];
 
-fn enabled_by(configs: &Values) -> Option<&'static str> {
+pub(super) fn enabled_by(configs: &Values) -> Option<&'static str> {
     ENABLE_KEYS
         .into_iter()
         .find(|key| configs.get(*key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")))

@@ -30,7 +30,7 @@ use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::topic_configs::at_stop::{self, CheckedTopic};
-use crate::sync::wait::Wait;
+use crate::sync::wait::{Wait, is_given_up};
 
 /// A topic counts as deleted after this many attempts, which take about ten seconds. A stale broker may not know it.
 const GONE_AFTER_ATTEMPTS: usize = 6;
@@ -80,7 +80,7 @@ fn kept_defaults(of_brokers: &Values) -> Values {
         };
         Some((key.to_owned(), default?))
     };
-    HELD.into_iter().chain([topic::BOUND_BEFORE_3_6]).filter_map(kept).collect()
+    HELD.into_iter().chain(topic::HELD_IF_KNOWN).filter_map(kept).collect()
 }
 
 /// Gives the topic of a deleted mirror, which has `current`, the source's last known values of the held configs, and undoes
@@ -217,7 +217,7 @@ async fn release_held(
             let unseen = limit.filter(|limit| shown == Some(*limit));
             changes.extend(unseen.map(|limit| (size_limit::KEY.to_owned(), Some(limit.to_string()))));
             changes.extend(needed.clone());
-            let mut altered = apply(client, &mirror.name, &current, changes, set.gate).await?;
+            let mut altered = apply(client, &mirror.name, &current, changes, set.gate, set.attempt).await?;
             // The other keys were only a precaution. A policy that refuses them has also refused the temporary value.
             altered.reasons.retain(|key, _| needed.contains_key(key));
             // No repeated command could succeed at a destination that cannot change configs.
@@ -251,7 +251,7 @@ async fn release_held(
 /// Writes the pending configs of stopped topics. A value that has changed since the stop stays.
 pub(super) async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
     let client = set.context.clusters.destination();
-    let gate = set.gate;
+    let (gate, attempt) = (set.gate, set.attempt);
     let mut pending = Vec::new();
     let mut keys = BTreeSet::new();
     for (name, steps) in &set.topics {
@@ -272,7 +272,8 @@ pub(super) async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
             writes.push(async move {
                 let cause = match described.get(&**name) {
                     Some(Ok(current)) => {
-                        let altered = apply(client, name, current, untouched(owed, current), gate).await?;
+                        let altered =
+                            apply(client, name, current, untouched(owed, current), gate, attempt).await?;
                         return Ok(refused(&altered, current));
                     }
                     Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
@@ -300,10 +301,13 @@ async fn apply(
     current: &Configs,
     changes: Changes,
     gate: &Gate,
+    attempt: usize,
 ) -> Result<Altered, Wait> {
     let altered = alter::apply(client, topic, topic::values(current), changes, Some(gate)).await;
     let altered = altered.map_err(|error| Wait::for_cluster(Side::Destination, error))?;
-    match altered.reasons.values().find(|reason| reason.is_retriable()) {
+    let has_ended =
+        |reason: &Reason| matches!(reason, Reason::Refused { code, .. } if is_given_up(*code, attempt));
+    match altered.reasons.values().find(|reason| reason.is_retriable() && !has_ended(reason)) {
         Some(reason) => Err(Wait::Configs(reason.to_string())),
         None => Ok(altered),
     }

@@ -19,7 +19,7 @@ use super::ACLS_PER_REQUEST;
 use super::writer::{AclWriter, record_changes, rejections};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
-use crate::sync::wait::Wait;
+use crate::sync::wait::{Wait, is_given_up};
 
 /// The error codes that a retry cannot fix: CLUSTER_AUTHORIZATION_FAILED (31), INVALID_REQUEST (42),
 /// POLICY_VIOLATION (44) and SECURITY_DISABLED (54).
@@ -34,18 +34,20 @@ pub enum Failure {
 }
 
 impl Failure {
-    fn of_request(side: Side, error: &Error) -> Self {
+    fn of_request(side: Side, error: &Error, attempt: usize) -> Self {
         let message = problems::of_request(side, Request::Acls, error).detail;
         match error {
             Error::NotSent { .. } => Self::NotSent,
-            _ if error.code().is_some_and(is_refusal) || error.is_beyond_limits() => Self::Refused(message),
+            _ if error.code().is_some_and(|code| is_refusal(code, attempt)) || error.is_beyond_limits() => {
+                Self::Refused(message)
+            }
             _ => Self::Retriable(message),
         }
     }
 
-    pub fn of_acl(error: &AclError) -> Self {
+    fn of_acl(error: &AclError, attempt: usize) -> Self {
         let message = problems::of_request(Side::Destination, Request::WriteAcl, error).detail;
-        if is_refusal(error.code) { Self::Refused(message) } else { Self::Retriable(message) }
+        if is_refusal(error.code, attempt) { Self::Refused(message) } else { Self::Retriable(message) }
     }
 
     /// Returns what a stop waits for while it reads or writes the ACLs of `side`.
@@ -75,8 +77,8 @@ impl fmt::Display for Failure {
     }
 }
 
-fn is_refusal(code: ErrorCode) -> bool {
-    REFUSALS.contains(&code.0)
+fn is_refusal(code: ErrorCode, attempt: usize) -> bool {
+    REFUSALS.contains(&code.0) || is_given_up(code, attempt)
 }
 
 /// Awaits a request for at most `limit`.
@@ -85,11 +87,20 @@ pub fn within<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, Error>>,
 ) -> impl Future<Output = Result<T, Failure>> {
+    within_attempt(side, limit, 0, request)
+}
+
+fn within_attempt<T>(
+    side: Side,
+    limit: Duration,
+    attempt: usize,
+    request: impl Future<Output = Result<T, Error>>,
+) -> impl Future<Output = Result<T, Failure>> {
     // The box keeps the futures of the callers small.
     let request = Box::pin(request);
     async move {
         match tokio::time::timeout(limit, request).await {
-            Ok(response) => response.map_err(|error| Failure::of_request(side, &error)),
+            Ok(response) => response.map_err(|error| Failure::of_request(side, &error, attempt)),
             Err(_) => Err(Failure::Retriable(format!("the {side} is slow"))),
         }
     }
@@ -103,7 +114,7 @@ pub struct Attempt<'a> {
     pub destination: &'a Client,
     pub gate: &'a Gate,
     pub limit: Duration,
-    /// The index of the broker to ask.
+    /// The number of earlier attempts, which is also the index of the broker to ask.
     pub broker: usize,
 }
 
@@ -112,7 +123,7 @@ impl Attempt<'_> {
         &self,
         request: impl Future<Output = Result<T, Error>>,
     ) -> impl Future<Output = Result<T, Failure>> {
-        within(Side::Destination, self.limit, request)
+        within_attempt(Side::Destination, self.limit, self.broker, request)
     }
 
     pub fn writer(&self) -> AclWriter<'_> {
@@ -125,14 +136,19 @@ impl Attempt<'_> {
         self.writer()
             .create(connection, acls)
             .await
-            .map_err(|error| Failure::of_request(Side::Destination, &error))
+            .map_err(|error| Failure::of_request(Side::Destination, &error, self.broker))
     }
 
     pub async fn send_deletions(&self, connection: &Connection, acls: &[Acl]) -> Result<AclResults, Failure> {
         self.writer()
             .delete(connection, acls)
             .await
-            .map_err(|error| Failure::of_request(Side::Destination, &error))
+            .map_err(|error| Failure::of_request(Side::Destination, &error, self.broker))
+    }
+
+    /// Fails with the first ACL that a broker has rejected.
+    pub fn check_all(&self, results: &AclResults) -> Result<(), Failure> {
+        rejections(results).next().map_or(Ok(()), |(_, error)| Err(Failure::of_acl(error, self.broker)))
     }
 
     /// Records and creates ACLs that the destination lacks. All ACLs but the returned ones exist afterwards.
@@ -159,7 +175,7 @@ impl Attempt<'_> {
         let mut changes = Vec::new();
         for (acl, outcome) in outcomes {
             let binding = record::binding(&acl);
-            let state = match outcome.as_ref().map_err(Failure::of_acl) {
+            let state = match outcome.as_ref().map_err(|error| Failure::of_acl(error, self.broker)) {
                 Ok(()) => AclState::Written,
                 Err(Failure::Refused(why)) => {
                     refusals.insert(acl, why);
@@ -210,11 +226,6 @@ impl Attempt<'_> {
     fn state(&self, catalog: &Catalog, acl: &Acl) -> Option<AclState> {
         record::state(catalog, self.link, &record::binding(acl))
     }
-}
-
-/// Fails with the first ACL that a broker has rejected.
-pub fn check_all(results: &AclResults) -> Result<(), Failure> {
-    rejections(results).next().map_or(Ok(()), |(_, error)| Err(Failure::of_acl(error)))
 }
 
 pub fn refuse_all<'a>(acls: impl IntoIterator<Item = &'a Acl>, why: &str) -> Refusals {

@@ -29,6 +29,9 @@ use super::{ACLS_PER_REQUEST, AclWrite, read_back, read_only};
 use crate::sync::context::LinkContext;
 use crate::sync::known_rules::KnownRules;
 
+pub(crate) const IAM_IGNORES_ACLS: &str =
+    "no ACL stops the producers that log in with AWS IAM, as Lockstep does";
+
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -38,6 +41,11 @@ const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
 /// # Errors
 /// Returns the reason why no topic can be blocked.
 pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTreeSet<Arc<str>>, String> {
+    if source.config().security.uses_aws_iam() {
+        return Err(format!(
+            "{IAM_IGNORES_ACLS}; deny kafka-cluster:WriteData in their IAM policies instead"
+        ));
+    }
     open_topics(source, topics).await.map_err(|error| explain(&error))
 }
 
@@ -237,5 +245,27 @@ impl BlockWriter {
         results.extend(writer.create(&connection, &create).await.map_err(|error| explain(&error))?);
         let refusal = rejections(&results).next().map(|(acl, error)| format!("{acl}: {error}"));
         refusal.map_or(Ok(self.pause), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::ClientConfig;
+    use kafka::client::TcpDial;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_login_with_iam_refuses_the_block_and_names_the_policy() {
+        let configs = [
+            ("bootstrap.servers", "127.0.0.1:1"),
+            ("security.protocol", "SASL_SSL"),
+            ("sasl.mechanism", "AWS_MSK_IAM"),
+            ("sasl.aws.region", "eu-west-1"),
+        ];
+        let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let client = Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(TcpDial));
+        let refusal = check(&client, &["orders".into()].into()).await.expect_err("no block");
+        assert!(refusal.contains("deny kafka-cluster:WriteData"), "{refusal}");
     }
 }

@@ -7,7 +7,6 @@ use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use super::{ApiError, Handler, Step, outcome};
 use crate::acls::Acl;
 use crate::fault::Caller;
-use crate::profile::Quirk;
 use crate::state::State;
 
 pub(crate) struct CreateAcls;
@@ -18,7 +17,7 @@ impl Handler for CreateAcls {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
 
     fn handle(state: &mut State, _: &Caller, request: CreateAclsRequest) -> Step<CreateAclsResponse> {
-        let fails = state.profile.has(Quirk::FailsAclRequests);
+        let fails = state.profile.fails_acl_changes();
         let results = request.creations.iter().map(|asked| {
             let created = match &mut state.acls {
                 _ if fails => Err(ApiError::from(Code::UnknownServerError)),

@@ -8,7 +8,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Handler, Step};
 use crate::acls::Acl;
 use crate::fault::Caller;
-use crate::profile::Quirk;
 use crate::state::State;
 
 pub(crate) struct DeleteAcls;
@@ -21,7 +20,7 @@ impl Handler for DeleteAcls {
     fn handle(state: &mut State, _: &Caller, request: DeleteAclsRequest) -> Step<DeleteAclsResponse> {
         let results = request.filters.iter().map(|filter| {
             let result = DeleteAclsFilterResult::default();
-            if state.profile.has(Quirk::FailsAclRequests) {
+            if state.profile.fails_acl_changes() {
                 return result.with_error_code(Code::UnknownServerError.code());
             }
             let Some(acls) = &mut state.acls else {

@@ -56,6 +56,10 @@ pub enum Quirk {
     AuditsDenials,
     /// DescribeAcls, CreateAcls and DeleteAcls fail with `UNKNOWN_SERVER_ERROR`. The ACLs are still enforced.
     FailsAclRequests,
+    /// Only CreateAcls and DeleteAcls fail in that way.
+    FailsAclChanges,
+    /// The ACLs are stored, and every request is allowed.
+    IgnoresAcls,
     /// Every batch gets the time of its append, whatever `message.timestamp.type` says.
     OverwritesTimestamps,
     /// WriteTxnMarkers fails with `CLUSTER_AUTHORIZATION_FAILED`.
@@ -143,6 +147,10 @@ impl Profile {
 
     pub fn has(&self, quirk: Quirk) -> bool {
         self.quirks.contains(&quirk)
+    }
+
+    pub fn fails_acl_changes(&self) -> bool {
+        self.has(Quirk::FailsAclRequests) || self.has(Quirk::FailsAclChanges)
     }
 
     pub(crate) fn quirks(&self) -> impl Iterator<Item = Quirk> {

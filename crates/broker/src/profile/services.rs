@@ -12,7 +12,7 @@ const EXPRESS_PROTECTED: &[&str] = &["unclean.*", "min.insync.replicas", "segmen
 const COMPACTION_LAG: &str = "max.compaction.lag.ms";
 
 impl Profile {
-    pub const NAMES: [&'static str; 11] = [
+    pub const NAMES: [&'static str; 13] = [
         "redpanda-24",
         "redpanda-26",
         "msk-express",
@@ -24,6 +24,8 @@ impl Profile {
         "kfake",
         "ranger",
         "automq",
+        "aiven",
+        "msk-iam",
     ];
 
     /// Returns the profile with one of [`Profile::NAMES`].
@@ -50,6 +52,8 @@ impl Profile {
                 .with(Quirk::AwaitsSequenceZero(Duration::from_secs(120)))
                 .with(Quirk::OneReplica)
                 .with(Quirk::FailsToDeleteUnknownIds),
+            "aiven" => Self::default().with(Quirk::FailsAclChanges),
+            "msk-iam" => Self::default().with(Quirk::IgnoresAcls),
             _ => return None,
         })
     }

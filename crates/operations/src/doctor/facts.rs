@@ -103,6 +103,8 @@ pub struct ClusterFacts {
     pub broker_configs: BTreeMap<String, i64>,
     /// The value of `delete.topic.enable` on that broker.
     pub deletes_topics: Option<bool>,
+    /// True if a commit cannot choose its retention.
+    pub expires_offsets: bool,
     pub acls: Option<Result<BTreeSet<Acl>, kafka::Error>>,
     pub rules: Rules,
 }

@@ -8,7 +8,7 @@ use catalog::Catalog;
 use catalog::relays::relay_of;
 use data_path::clusters::capabilities;
 use kafka::api::acls::{self, Operation};
-use kafka::api::{authorized, topics};
+use kafka::api::{authorized, groups, topics};
 use kafka::authorizer::Resource;
 use kafka::authorizer::inquiry::{self, Usage};
 use kafka::{Client, Error, ErrorCode};
@@ -117,6 +117,7 @@ pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool
 async fn read_broker(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
     let reached = facts.reach.values().flatten().find_map(|reach| reach.brokers.first().copied());
     let Some(broker) = reached else { return Ok(()) };
+    facts.expires_offsets = !groups::commits_set_retention(&client.control(broker).await?);
     let configs = topics::broker_configs(
         client,
         broker,

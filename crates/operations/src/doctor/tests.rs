@@ -215,6 +215,15 @@ fn only_the_way_back_changes_the_source_and_it_covers_stopped_mirrors() {
 }
 
 #[test]
+fn a_destination_in_which_synced_offsets_expire_is_named() {
+    for (syncs, count) in [("true", 1), ("false", 0)] {
+        let link = link(1, &[(Link::OFFSET_SYNC_KEY, syncs)]);
+        let found = problems(&link, |facts| facts.destination.expires_offsets = true);
+        assert_eq!(found.iter().filter(|finding| finding.message.contains("offsets expire")).count(), count);
+    }
+}
+
+#[test]
 fn a_cluster_that_deletes_no_topic_is_named_with_the_operation_that_suffers() {
     let found = problems(&link(1, &[]), |facts| facts.source.deletes_topics = Some(false));
     assert!(found[0].message.starts_with("cluster 'east' has delete.topic.enable=false, so a failback"));

@@ -63,6 +63,10 @@ pub const CASES: &[Case] = &[
     to("ranger", &[]),
     from("automq"),
     to("automq", &[]),
+    from("aiven"),
+    to("aiven", &[]),
+    from("msk-iam"),
+    to("msk-iam", &[]),
 ];
 
 impl Case {
@@ -91,7 +95,7 @@ impl Case {
     pub fn has_kafka_cluster_id(self) -> bool {
         self.side == Side::Source
             || self.name.starts_with("msk-")
-            || ["ranger", "automq"].contains(&self.name)
+            || ["ranger", "automq", "aiven"].contains(&self.name)
     }
 
     /// Returns the `connections.max.idle.ms` that an operator must set, if the default is too long.
@@ -105,7 +109,7 @@ impl Case {
     }
 
     pub fn has_acls(self) -> bool {
-        self.profile().offers(ApiKey::DescribeAcls) && !self.profile().has(Quirk::FailsAclRequests)
+        self.profile().offers(ApiKey::DescribeAcls) && !self.profile().fails_acl_changes()
     }
 
     pub fn has_topic_ids(self) -> bool {

@@ -150,6 +150,7 @@ impl<'a> Draft<'a> {
         });
         let plan = SkipPlan {
             retention_ms: retention_ms(&self.new_values()),
+            is_tiered: crate::lifecycle::preflight::tiered::enabled_by(&self.new_values()).is_some(),
             ..SkipPlan::new(&self.ends, &self.overlaps, &self.new.logs, was_refused)
         };
         let markers_max = temporary_cleanup_policy::markers_max(&back.configs);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::failback::FailbackMode;
 use catalog::{Capability, MirrorTopic, TopicId};
-use data_path::clusters::partition_leaders;
+use data_path::clusters::{gap_sample, partition_leaders};
 use data_path::config::link::GapFill;
 use data_path::config::topic;
 use futures_util::future::BoxFuture;
@@ -123,8 +123,11 @@ impl FailbackSet<'_> {
             )?;
             topic.plan_fill(metadata.brokers.len());
             let has_prefix = topic.new.logs.iter().any(|log| log.start_offset > 0);
-            at_destination.check_restore(has_prefix, GapFill::from_configs(&back.configs))
+            at_destination.check_restore(has_prefix)
         });
+        if at_destination.cannot_fill(GapFill::from_configs(&back.configs)) {
+            drafts.read_each(|topic| Box::pin(self.check_gaps(topic, &at_destination, &comparisons))).await;
+        }
         drafts.read_each(|topic| self.validate_reversal(topic)).await;
         drafts.read_each(|topic| self.count_losses(topic, &comparisons)).await;
         Some(())
@@ -249,6 +252,39 @@ impl FailbackSet<'_> {
             Err(why) => topic.skip_obstacle = Some(why),
         }
         Ok(())
+    }
+
+    /// Refuses a topic whose new mirror would stop at a gap.
+    async fn check_gaps(
+        &self,
+        topic: &Draft<'_>,
+        destination: &Destination<'_>,
+        samples: &Semaphore,
+    ) -> Result<(), PreflightError> {
+        let FailbackRoute { link, stopped, back } = topic.route;
+        let named = if topic.route.is_revert() { back } else { link };
+        let mut ends = stopped.stop.iter().flat_map(|stop| stop.ends.iter());
+        if !topic.route.is_revert() && ends.any(|end| end.log_end > end.records_end) {
+            return destination.refuse_gaps("has a fence from its stop", named);
+        }
+        // A sample can miss the gaps of compaction, and a restore cannot be undone.
+        if topic.is_restore() && topic::is_compacted(&topic.configs) {
+            return destination.refuse_gaps("is compacted", named);
+        }
+        let kept = |index: usize| topic.ends.get(index).copied().filter(|_| !topic.is_restore()).unwrap_or(0);
+        let logs = topic.new.logs.iter().enumerate();
+        let to_copy =
+            logs.map(|(index, log)| log.start_offset.max(kept(index))..log.high_watermark).collect();
+        let _permit = samples.acquire().await;
+        let sample =
+            gap_sample::complete_estimate(&self.clients.source, &stopped.name, &topic.new.topic, to_copy, 1);
+        let cluster = format!("cluster '{}'", link.destination);
+        match sample.await.map_err(|error| crate::lifecycle::preflight::unreachable(&cluster, &error))? {
+            Some(found) if found.gaps > 0 => {
+                destination.refuse_gaps(&format!("has about {} gaps", found.gaps), named)
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn validate_reversal(&self, topic: &Draft<'_>) -> Result<(), PreflightError> {

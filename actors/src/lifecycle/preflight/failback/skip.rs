@@ -20,6 +20,8 @@ pub struct SkipPlan {
     pub partitions: Vec<PlannedPartition>,
     /// The new source's `retention.ms`, if it is limited.
     pub retention_ms: Option<i64>,
+    /// The new source uses tiered storage, so its brokers report only a part of its size.
+    pub is_tiered: bool,
     /// The time at which that retention has passed. Only a plan for an operator has it.
     pub expires_at_ms: Option<i64>,
 }

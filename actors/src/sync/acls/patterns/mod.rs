@@ -24,7 +24,7 @@ use kafka::api::topics;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
-use super::attempt::{Attempt, Failure, check_all, within};
+use super::attempt::{Attempt, Failure, within};
 use super::read::connect;
 use super::writer::record_changes;
 use crate::sync::context::LinkContext;
@@ -105,7 +105,7 @@ async fn delete_parts(attempt: Attempt<'_>, originals: &BTreeSet<Acl>) -> Result
         return Ok(());
     }
     let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
-    check_all(&attempt.send_deletions(&connection, &parts).await?)?;
+    attempt.check_all(&attempt.send_deletions(&connection, &parts).await?)?;
     let written = parts.iter().map(|acl| (acl.clone(), AclState::Written)).collect();
     let changes = record::changes(&written, parts.into_iter().map(|acl| (acl, None)));
     Ok(record_changes(attempt.catalog, attempt.link, changes).await?)

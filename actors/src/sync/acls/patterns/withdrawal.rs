@@ -19,7 +19,7 @@ use kafka::net::connection::Gate;
 
 use super::topic_names;
 use crate::sync::acls::TASK;
-use crate::sync::acls::attempt::{Attempt, Failure, check_all};
+use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::acls::read::{own_principals, read, read_topics};
 use crate::sync::permit;
 
@@ -113,7 +113,9 @@ pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(
     read_back(attempt, &missing).await?;
 
     let gate = while_none_is_fenced(attempt, link.clone(), closed);
-    check_all(&Attempt { gate: &gate, ..attempt }.send_deletions(&response.connection, &patterns).await?)?;
+    attempt.check_all(
+        &Attempt { gate: &gate, ..attempt }.send_deletions(&response.connection, &patterns).await?,
+    )?;
     attempt.record(&patterns, AclState::Withheld).await
 }
 

@@ -30,7 +30,7 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error};
 use settings::link_keys::ACL_DESTINATION_CLOSED;
 
-use super::attempt::{Attempt, Failure, check_all, within};
+use super::attempt::{Attempt, Failure, within};
 use super::read::{connect, read_topics};
 use super::{ACLS_PER_REQUEST, AclWrite, read_back};
 use crate::sync::context::LinkContext;
@@ -82,11 +82,20 @@ pub fn preview<'a>(
             {
                 warnings.push(stay_open(&Failure::Refused("it lacks ALTER on the cluster".into())));
             }
+            warnings.extend(open_to_iam(destination));
             Ok(warnings)
         };
         let found = within(Side::Destination, PREVIEW_LIMIT, read).await;
         let warnings = found.unwrap_or_else(|failure| vec![stay_open(&failure)]);
         warnings.iter().map(|warning| format!("on '{}', {warning}. {ACCEPT}", link.destination)).collect()
+    })
+}
+
+/// The ACLs are still placed, because they stop the clients with other logins.
+fn open_to_iam(destination: &Client) -> Option<String> {
+    let why = super::write_block::IAM_IGNORES_ACLS;
+    destination.config().security.uses_aws_iam().then(|| {
+        stay_open(&Failure::Refused(format!("{why}; deny them kafka-cluster:WriteData until a failover")))
     })
 }
 
@@ -147,7 +156,7 @@ async fn create(
         record(attempt, &new, Some(DenyState::Placed)).await?;
         let denies = Vec::from_iter(writers.iter().map(deny));
         let gate = while_link(attempt, writers, |link, denied| link.may_deny(denied.denial, &denied.topic));
-        check_all(&Attempt { gate: &gate, ..attempt }.send_creations(connection, &denies).await?)?;
+        attempt.check_all(&Attempt { gate: &gate, ..attempt }.send_creations(connection, &denies).await?)?;
     }
     Ok(())
 }
@@ -169,7 +178,7 @@ pub(super) async fn close_before_unblocking(
 pub(crate) async fn close_before_mirroring(context: &LinkContext, topics: Topics, gate: &Gate) {
     let known = &context.locks.authorizers.destination;
     match Box::pin(close(attempt_of(context, gate, 0), known, topics)).await {
-        Ok(plan) if plan.open.is_empty() => return,
+        Ok(plan) if plan.open.is_empty() && open_to_iam(context.clusters.destination()).is_none() => return,
         Ok(_) => {}
         Err(failure) => tracing::warn!(link = %context.link_name, "{}", stay_open(&failure)),
     }
@@ -214,7 +223,7 @@ async fn lift(attempt: Attempt<'_>, writers: &[DeniedWriter]) -> Result<(), Fail
     let is_own =
         |writer: &&DeniedWriter| applied.catalog.is_read_only_deny(&link.destination_cluster_id, writer);
     let mut denies = Vec::from_iter(writers.iter().filter(is_own).map(deny));
-    if let Err(failure) = check_all(&attempt.send_deletions(&connection, &denies).await?) {
+    if let Err(failure) = attempt.check_all(&attempt.send_deletions(&connection, &denies).await?) {
         // A destination that refuses the deletion may also have refused the creation.
         let listed = attempt.ask(list_denies(attempt)).await?;
         denies.retain(|acl| listed.contains(acl));

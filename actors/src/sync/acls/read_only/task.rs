@@ -16,7 +16,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use settings::link_keys::ACL_SYNC_MS;
 use tokio::time::Instant;
 
-use super::{attempt_of, close, lift, list_denies, record, stay_open, while_link};
+use super::{attempt_of, close, lift, list_denies, open_to_iam, record, stay_open, while_link};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::context::LinkContext;
 use crate::sync::runner::{LinkTask, Schedule};
@@ -90,6 +90,10 @@ impl LinkTask for ReadOnlyTask {
                 problems.push(Problem::of_link(ProblemKind::MirrorWritable, stay_open(&failure)));
             }
             Err(failure) => problems.push(Problem::of_link(ProblemKind::Failed, stay_open(&failure))),
+        }
+        if link.closes_mirrors() && set_up(link).any(|topic| link.may_close(topic)) {
+            let open = open_to_iam(context.clusters.destination());
+            problems.extend(open.map(|why| Problem::of_link(ProblemKind::MirrorWritable, why)));
         }
         (self.checked, self.has_problem) = (set_up(link).count(), !problems.is_empty());
         let is_setting_up = |link: Arc<Link>| link.mirrors.len() != self.checked;

@@ -53,6 +53,12 @@ pub const HELD: [(&str, &str); 5] = [
 /// The single timestamp bound that brokers before Kafka 3.6 have in place of the two bounds.
 pub const BOUND_BEFORE_3_6: (&str, &str) = ("message.timestamp.difference.max.ms", MAX_TIMESTAMP_BOUND);
 
+/// The limit of one decompressed record from Kafka 4.4 on, with its highest value.
+pub const RECORD_LIMIT: (&str, &str) = ("max.decompressed.message.bytes", "2147483639");
+
+/// The held configs that only some versions of Kafka have. A topic is created without them, and gets those that it reports.
+pub const HELD_IF_KNOWN: [(&str, &str); 2] = [BOUND_BEFORE_3_6, RECORD_LIMIT];
+
 /// The config that lets share groups write their dead letters to a topic. A mirror gets it only at its stop, because
 /// such a write would fail the mirror.
 pub const DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
@@ -82,7 +88,7 @@ pub fn held_difference(actual: &Values) -> Changes {
         let has = actual.get(*key)?;
         (!same(key, has, value)).then(|| ((*key).to_owned(), Some((*value).to_owned())))
     };
-    HELD.iter().chain([&BOUND_BEFORE_3_6]).filter_map(change).collect()
+    HELD.iter().chain(&HELD_IF_KNOWN).filter_map(change).collect()
 }
 
 /// Returns the changes that raise timestamp bounds of centuries to the maximum. Kafka needs that for records that
@@ -164,7 +170,7 @@ pub fn same(key: &str, one: &str, other: &str) -> bool {
 
 /// Returns the keys of all held configs, for brokers of any version.
 pub fn held_keys() -> impl Iterator<Item = &'static str> {
-    HELD.iter().map(|(key, _)| *key).chain([BOUND_BEFORE_3_6.0])
+    HELD.iter().chain(&HELD_IF_KNOWN).map(|(key, _)| *key)
 }
 
 /// Returns the source's values that a stop gives the mirror. They are the held configs that are set explicitly, on the

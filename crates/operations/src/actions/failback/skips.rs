@@ -80,9 +80,10 @@ pub(super) async fn estimate(api: &Api, catalog: &Catalog, back: &Link, mirrors:
     };
     for (mirror, skip) in skips {
         skip.expires_at_ms = skip.retention_ms.map(|ms| api.clock.now_ms().saturating_add(ms));
+        let sizes = sizes.as_ref().filter(|_| !skip.is_tiered);
         for (partition, planned) in (0..).zip(&mut skip.partitions) {
             let at = TopicPartition { topic: mirror.name.clone(), partition };
-            planned.source_bytes = sizes.as_ref().and_then(|sizes| sizes.get(&at).copied());
+            planned.source_bytes = sizes.and_then(|sizes| sizes.get(&at).copied());
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::doctor::reach::{Cause, Problem};
 use crate::needs::{Condition, Needs, Requirement, Side, Step, Subject, TOPIC_DELETION_KEY};
 use crate::shell::{self, flag};
+use data_path::config::link::GapFill;
 
 /// `update` returns the command that changes the cluster's client configs with the given flags.
 pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Vec<Finding> {
@@ -171,10 +172,17 @@ pub fn link_capabilities(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             .into_iter()
             .map(|text| Diagnosis::WeakerGuarantee.finding(text)),
     );
+    if destination.expires_offsets && settings::link_keys::OFFSET_SYNC_ENABLE.is_enabled(&scope.link.configs)
+    {
+        findings.push(Diagnosis::WeakerGuarantee.finding(format!(
+            "{} lacks OffsetCommit below version 5, so synced offsets expire after its offsets.retention.minutes during \
+             an outage or a pause, and after a stop; start each group within that time",
+            destination.label()
+        )));
+    }
     or_ok(findings, Check::Capabilities, "no capability that the link needs is known to be missing")
 }
 
-/// Describes the lack of a capability, if the cluster is known to lack it.
 /// Says before a disaster which cluster could not restore a topic.
 pub fn restores(facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -192,6 +200,38 @@ pub fn restores(facts: &LinkFacts) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Says before a disaster what the source could not do as the destination of the way back.
+pub fn way_back(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let source = &facts.source;
+    if source.relay.is_some() || !source.capabilities.is_read() {
+        return Vec::new();
+    }
+    let (known, label) = (&source.capabilities, source.label());
+    let mut limits = Vec::new();
+    if known.needs_trial() {
+        limits.push(format!(
+            "{label} differs from Apache Kafka and has not been tried, so it is not known whether a failback works; check \
+             the two clusters in the opposite roles, with --trial"
+        ));
+    }
+    if let Some(lacking) = known.marker_obstacle()
+        && GapFill::from_configs(&scope.link.configs) != GapFill::Record
+    {
+        limits.push(format!(
+            "{label} lacks {}, so a failback refuses a topic with a fence, transactions or compaction; then set \
+             gap.fill=record on this link, whose empty records consumers see",
+            lacking.name()
+        ));
+    }
+    if known.lacks(Capability::DeleteRecords) {
+        limits.push(format!(
+            "{label} lacks delete_records, so neither a failback nor a rescue can restore a topic whose first records have \
+             expired; copy such a topic back with a Kafka client"
+        ));
+    }
+    limits.into_iter().map(|text| Diagnosis::WeakerGuarantee.finding(text)).collect()
 }
 
 pub fn deletion_disabled(cluster: &ClusterFacts, operation: &str) -> Option<Finding> {

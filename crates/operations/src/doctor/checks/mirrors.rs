@@ -73,6 +73,11 @@ pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let message = |why: &str| format!("topic '{topic}' has no mirror: {why}");
     let create = |flags| [scope.topic_command("mirror create", topic, flags)];
     let error = match &facts.dry_run {
+        _ if settings::tool_topics::is_never_mirrored(topic) => {
+            return vec![
+                Diagnosis::MirrorRefused.finding(message("Lockstep never mirrors this internal topic")),
+            ];
+        }
         None => {
             let finding = Diagnosis::UnmirroredWithoutDryRun.finding(message(&why));
             return vec![finding.with_commands(create(" --dry-run"))];

@@ -56,6 +56,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         access::way_back(scope, facts),
         clusters::link_capabilities(scope, facts),
         clusters::restores(facts),
+        clusters::way_back(scope, facts),
         network::destination_distance(scope.catalog, destination, scope.running()),
         network::slow_nodes(scope.catalog, facts),
         network::socket_buffers(source),
@@ -106,6 +107,7 @@ pub fn planned_link(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     // Without its grants, a link cannot read what these checks need.
     if !facts.source.lacks_essentials() && !facts.destination.lacks_essentials() {
         findings.push(clusters::restores(facts));
+        findings.push(clusters::way_back(scope, facts));
         // Their advice is about the filters of an existing link.
         let filters = syncs::filters(scope, facts).into_iter();
         findings.push(filters.map(|finding| Finding { advice: None, ..finding }).collect());

@@ -45,6 +45,7 @@ mod relays;
 mod repair;
 mod replay;
 mod resources;
+mod round_trips;
 mod schemas;
 mod secrets;
 mod selection;

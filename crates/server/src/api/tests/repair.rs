@@ -25,6 +25,7 @@ fn offsets(cluster: &TestCluster, partition: i32) -> (i64, i64) {
 /// Returns a node whose mirror has two foreign records in partition 0.
 async fn written(retention_ms: &str) -> TestNode {
     let node = TestNode::mirroring().await;
+    node.set_config("deletion.delay.ms", "0").await;
     for cluster in [node.east(), node.west()] {
         cluster.with(|state| state.configure_topic("orders", "retention.ms", retention_ms)).expect("valid");
     }

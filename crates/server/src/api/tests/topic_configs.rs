@@ -1,7 +1,7 @@
 //! Tests which topic configs a mirror has by default, during a pause and after its deletion.
 
 use catalog::Link;
-use data_path::config::topic::{DEAD_LETTERS, is_held};
+use data_path::config::topic::{DEAD_LETTERS, RECORD_LIMIT, is_held};
 use serde_json::json;
 use settings::topic::{SYNCED, SYNCED_IF_SET, belongs_to_brokers};
 use tokio::time::sleep;
@@ -29,8 +29,20 @@ fn every_config_of_kafka_has_a_rule() {
     keys.retain(|key| {
         !SYNCED.contains(key) && !SYNCED_IF_SET.contains(key) && !is_held(key) && !belongs_to_brokers(key)
     });
-    // Either could fail a running mirror.
-    assert_eq!(keys, [DEAD_LETTERS, "max.decompressed.message.bytes"]);
+    // It could fail a running mirror.
+    assert_eq!(keys, [DEAD_LETTERS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_has_no_limit_on_decompressed_records_until_its_stop() {
+    let (key, highest) = RECORD_LIMIT;
+    let node = TestNode::mirroring().await;
+    set(node.east(), key, "5000000");
+    set(node.west(), key, "200000");
+    sleep(ROUNDS).await;
+    assert_eq!(own(node.west(), [key]), [highest]);
+    operate(&node, OUT, "failover", json!({})).await;
+    assert_eq!(own(node.west(), [key]), ["5000000"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //!
 //! `steps` has one experiment for each capability, and `outcome` classifies their errors.
 
+mod acl;
 mod outcome;
 mod steps;
 
@@ -25,8 +26,11 @@ const DELETION_LIMIT: Duration = Duration::from_secs(5);
 /// AutoMQ refuses a first sequence other than 0 for two minutes after it has opened a partition.
 const NEW_PARTITION_TIME: Duration = Duration::from_secs(122);
 /// The longest time that [`patient_trial`] takes.
-pub const PATIENT_TRIAL_LIMIT: Duration =
-    STEPS_LIMIT.saturating_mul(2).saturating_add(NEW_PARTITION_TIME).saturating_add(DELETION_LIMIT);
+pub const PATIENT_TRIAL_LIMIT: Duration = STEPS_LIMIT
+    .saturating_mul(2)
+    .saturating_add(NEW_PARTITION_TIME)
+    .saturating_add(DELETION_LIMIT)
+    .saturating_add(acl::TIME_MAX);
 const MAY_BE_TEMPORARY: &str = "some brokers refuse that only while a partition is new, so run \
     'lockstep doctor --cluster NAME --trial', which tries again after two minutes";
 
@@ -71,7 +75,7 @@ pub fn trial<'a>(
     start(client, read, now_ms, false)
 }
 
-/// Works like [`trial`], but repeats a refused first sequence when the partition is no longer new.
+/// Works like [`trial`], but repeats a refused first sequence when the partition is no longer new, and also tries an ACL.
 ///
 /// # Errors
 /// Returns the errors of [`trial`].
@@ -187,6 +191,9 @@ async fn run_steps(
         steps.log = open(client, name, deadline).await?;
         let support = run_step(&steps, capability, deadline).await?.unwrap_or_else(Support::FailedTrial);
         found.support.insert(capability, support);
+    }
+    if is_patient && !found.lacks(Capability::Acls) {
+        found.support.insert(Capability::Acls, Box::pin(acl::run(client, &steps.log, now_ms)).await);
     }
     Ok(())
 }

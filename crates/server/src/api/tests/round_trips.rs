@@ -1,0 +1,228 @@
+//! Follows the README with each imitated service as production and as the standby. A step may fail only if `check` has
+//! said so, and then works after its advice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_model::{ConfigEntry, CreateCluster, Selection};
+use broker::{Profile, Quirk};
+use data_path::clusters::link_clients::LinkClients;
+use operations::api::Api;
+use operations::doctor::survey;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::clusters::{PARTITIONS, TestCluster};
+use super::mistakes::enforce_acls;
+use super::refused_deletions::OPERATION;
+use super::{CLUSTERS, LINKS, TestNode};
+
+const TOPIC: &str = "orders";
+const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
+const BACK: &str = "/kafka/v3/clusters/east/links/east-west-back";
+const BACK_OPERATION: &str = "/lockstep/v1/clusters/east/links/east-west-back/operation";
+const RESCUE: &str = "/lockstep/v1/clusters/west/links/east-west/rescue";
+const STEP_LIMIT_S: u32 = 300;
+
+fn end(cluster: &TestCluster, partition: i32) -> i64 {
+    cluster.with(|state| state.partition(TOPIC, partition).map_or(-1, |found| found.log.end()))
+}
+
+fn write(cluster: &TestCluster, value: &str) {
+    let record = test_client::batch::Record::new(cluster.with(|state| state.now_ms()), value);
+    for partition in 0..PARTITIONS {
+        cluster.write_record_until(TOPIC, partition, record.clone(), end(cluster, partition) + 2);
+    }
+}
+
+struct Trip {
+    node: TestNode,
+    /// Everything that `check` has said.
+    report: String,
+}
+
+impl Trip {
+    async fn check(node: &TestNode) -> Value {
+        let mut api = Api::in_memory().await.expect("a fleet");
+        (api.clients, api.clock) =
+            (LinkClients::new(Arc::new(node.clusters.clone())), node.api.clock.clone());
+        let cluster = |name: &str| CreateCluster {
+            name: name.into(),
+            configs: vec![ConfigEntry { name: "bootstrap.servers".into(), value: format!("{name}:9092") }],
+            cluster_id: None,
+        };
+        let selection: Selection = serde_json::from_value(json!({"all": true})).expect("a selection");
+        let (source, destination) = (cluster("east"), cluster("west"));
+        let request =
+            survey::Request { source, destination, link: "east-west".into(), selection, runs_trial: true };
+        let found = survey::run(&api, request).await;
+        let findings = found.findings.iter().filter(|finding| finding.severity != api_model::Severity::Ok);
+        json!({
+            "obstacles": found.obstacles,
+            "warnings": found.warnings,
+            "findings": Vec::from_iter(findings.map(|finding| &finding.message)),
+            "configs": found.link_configs,
+        })
+    }
+
+    fn has_announced(&self, words: &str) -> Result<(), String> {
+        self.report.contains(words).then_some(()).ok_or_else(|| format!("check has not named {words}"))
+    }
+
+    async fn wait(&self, path: &str, is_done: impl Fn(&Value) -> bool) -> Result<Value, String> {
+        let mut body = Value::Null;
+        for _ in 0..STEP_LIMIT_S / 2 {
+            body = self.node.get(path).await.body;
+            if is_done(&body) {
+                return Ok(body);
+            }
+            sleep(Duration::from_secs(2)).await;
+        }
+        Err(format!("{path}: {} {} {}", body["protection"]["risks"], body["outcomes"], body["waiting_for"]))
+    }
+
+    async fn protected(&self, link: &str) -> Result<(), String> {
+        let is_level =
+            || (0..PARTITIONS).all(|index| end(self.node.east(), index) == end(self.node.west(), index));
+        self.wait(link, |row| row["protection"]["level"] == "PROTECTED" && is_level()).await.map(drop)
+    }
+
+    async fn operate(&self, path: &str, verb: &str, body: Value) -> Result<(), String> {
+        let started = self.node.post(&format!("{path}:{verb}"), body).await;
+        if started.status >= 300 {
+            return Err(format!("{verb}: {}", started.body["message"]));
+        }
+        let ended = self.wait(path, |row| row["operation"]["state"] != "RUNNING").await?;
+        (ended["operation"]["state"] == "DONE")
+            .then_some(())
+            .ok_or_else(|| format!("{verb}: {}", ended["outcomes"]))
+    }
+
+    async fn run(&self, configs: Value, opt_outs: &[(&str, &str)], is_fenced: bool) -> Result<(), String> {
+        let node = &self.node;
+        for name in ["east", "west"] {
+            node.create_cluster(name).await;
+            node.post(&format!("{CLUSTERS}/{name}/doctor:trial"), Value::Null).await;
+        }
+        let mut configs = configs.as_object().cloned().unwrap_or_default();
+        configs.insert("source.cluster".into(), "east".into());
+        for (key, value) in opt_outs {
+            self.has_announced(key)?;
+            configs.insert((*key).into(), (*value).into());
+        }
+        let configs =
+            Vec::from_iter(configs.iter().map(|(name, value)| json!({"name": name, "value": value})));
+        let created = node.post(&format!("{LINKS}?link_name=east-west"), json!({"configs": configs})).await;
+        if created.status != 201 {
+            return Err(format!("apply: {}", created.body));
+        }
+        node.start_data_plane().await;
+        self.protected(LINK).await?;
+
+        if is_fenced {
+            node.lose_an_owner().await;
+        }
+        self.operate(OPERATION, "failover", json!({})).await?;
+        write(node.west(), "in west");
+        if !is_fenced {
+            write(node.east(), "late");
+        }
+        let fail_back = || self.operate(OPERATION, "failback", json!({"discard": true}));
+        if let Err(refusal) = fail_back().await {
+            self.has_announced("set gap.fill=record").map_err(|why| format!("{why}: {refusal}"))?;
+            if !(is_fenced && refusal.contains("gap.fill=record")) {
+                return Err(refusal);
+            }
+            node.set_config("gap.fill", "record").await;
+            fail_back().await?;
+        }
+        self.protected(BACK).await?;
+        self.operate(BACK_OPERATION, "promote", json!({"reverse": true})).await?;
+        write(node.east(), "at home");
+        self.protected(LINK).await?;
+        self.rescue().await
+    }
+
+    /// Deletes the topic in production, and brings it back.
+    async fn rescue(&self) -> Result<(), String> {
+        let node = &self.node;
+        let ends = |cluster: &TestCluster| Vec::from_iter((0..PARTITIONS).map(|index| end(cluster, index)));
+        let before = ends(node.east());
+        drop(node.east().with(|state| state.delete_topic(TOPIC)));
+        sleep(Duration::from_secs(60)).await;
+        let started = node.post(RESCUE, json!({"topics": [TOPIC]})).await.body;
+        if started["state"] != "RUNNING" {
+            return Err(format!("rescue: {} {}", started["message"], started["obstacles"]));
+        }
+        let ended = self.wait(RESCUE, |rescue| rescue["state"] != "RUNNING").await?;
+        if ended["state"] != "DONE" || ends(node.east()) != before {
+            return Err(format!("rescue: {ended}"));
+        }
+        write(node.east(), "rescued");
+        self.protected(LINK).await
+    }
+}
+
+impl TestNode {
+    /// Removes a node that may have owned partitions, so that every stop needs a fence.
+    async fn lose_an_owner(&self) {
+        use catalog::{Action, NodeId};
+        let node = NodeId(7);
+        let description = catalog::command::NodeDescription {
+            name: "lost".into(),
+            address: Some("b:1".into()),
+            level: catalog::fleet::LEVEL,
+            version: "1".into(),
+        };
+        self.api.consensus.submit(Action::RecordStart { node, description }).await.expect("a member");
+        self.api.consensus.submit(Action::RemoveNode { node, lost: true }).await.expect("removed");
+    }
+}
+
+/// Returns the keys of the manual's short path for a cluster whose ACLs do not work.
+fn opt_outs(profile: &Profile) -> Vec<(&'static str, &'static str)> {
+    let has_acls = profile.offers(broker::ApiKey::CreateAcls) && !profile.fails_acl_changes();
+    match has_acls || profile.has(Quirk::IgnoresAcls) {
+        true => Vec::new(),
+        false => vec![
+            ("acl.sync.enable", "false"),
+            ("mirror.read.only", "false"),
+            ("promotion.block.writes", "false"),
+        ],
+    }
+}
+
+async fn follow_readme(name: &str, is_production: bool, is_fenced: bool) -> Result<(), String> {
+    let node = TestNode::start().await;
+    [node.east(), node.west()].into_iter().for_each(enforce_acls);
+    let profile = Profile::named(name).expect("a profile");
+    let opt_outs = opt_outs(&profile);
+    node.east().add_empty_topic(TOPIC);
+    write(node.east(), "first");
+    if is_production { node.east() } else { node.west() }.set_profile(profile);
+    let mut report = Trip::check(&node).await;
+    let configs = report["configs"].take();
+    let trip = Trip { node, report: report.to_string() };
+    trip.run(configs, &opt_outs, is_fenced).await.map_err(|why| format!("{why}\n  check: {}", trip.report))
+}
+
+async fn with_every_profile(is_production: bool) {
+    let mut failures = Vec::new();
+    for name in Profile::NAMES {
+        for is_fenced in [false, true] {
+            let result = Box::pin(follow_readme(name, is_production, is_fenced)).await;
+            failures.extend(result.err().map(|why| format!("{name}, fenced {is_fenced}: {why}")));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readme_works_with_every_service_as_production() {
+    with_every_profile(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readme_works_with_every_service_as_the_standby() {
+    with_every_profile(false).await;
+}
