@@ -114,7 +114,7 @@ fn each_difference_from_the_flow_gets_a_warning() {
         ("consumer.auto.offset.reset=latest", "had no effect"),
         ("refresh.topics.interval.seconds=604800", "nearest value"),
         ("A->B.topics=A.heartbeats", "'A.heartbeats' is excluded"),
-        (identity, "links 'A-B' and 'B-A'"),
+        (identity, "flows A->B and B->A"),
     ] {
         let base = format!("{PROPERTIES}A.consumer.isolation.level=read_committed\n");
         assert!(!imported(&base).1.contains(warning), "{warning}");

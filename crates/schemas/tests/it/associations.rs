@@ -65,7 +65,8 @@ fn writes(remote: &Remote) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn the_copy_of_a_strong_association_is_weak() {
-    let (pair, subject) = (Pair::of(Confluent83, Confluent83).by_topic(), ":.east:invoices-value");
+    let (mut pair, subject) = (Pair::of(Confluent83, Confluent83).by_topic(), ":.east:invoices-value");
+    pair.contexts = ["east", "east"];
     pair.source.register(subject, avro("amount"));
     let body = json!({
         "resourceName": "invoices", "resourceNamespace": "east", "resourceId": "1",

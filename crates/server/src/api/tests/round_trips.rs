@@ -174,7 +174,11 @@ impl TestNode {
             level: catalog::fleet::LEVEL,
             version: "1".into(),
         };
-        self.api.consensus.submit(Action::RecordStart { node, description }).await.expect("a member");
+        self.api
+            .consensus
+            .submit(Action::AdmitNode { node, description, token: None })
+            .await
+            .expect("a member");
         self.api.consensus.submit(Action::RemoveNode { node, lost: true }).await.expect("removed");
     }
 }
