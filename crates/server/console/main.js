@@ -19,7 +19,7 @@ const SECTIONS = [['', 'Overview', 'overview'], ['clusters', 'Clusters', 'cluste
 
 function route() {
   try {
-    return location.hash.slice(2).split('/').map(decodeURIComponent);
+    return location.hash.slice(2).split('?')[0].split('/').map(decodeURIComponent);
   } catch {
     return ['invalid'];
   }

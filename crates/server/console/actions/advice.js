@@ -12,6 +12,7 @@ import { createMirror } from './create.js';
 import { changeSettings, deleteLink, setLinkPaused } from './links.js';
 import { deleteMirror, failOver, promote, resume } from './mirrors.js';
 import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink, revertLink } from './operations.js';
+import { repairMirror } from './repair.js';
 import { rescueLink } from './rescue.js';
 
 /**
@@ -67,6 +68,7 @@ const STEPS = {
   'mirror create': { step: ({ at, topic }) => ({ label: `Mirror ${topic || 'a topic'}`, open: () => createMirror(at, topic) }) },
   'mirror describe': { step: ({ at, topic }) => ({ label: topic || 'Topics', page: `${at.page}/topics${topic && path`/${topic}`}` }) },
   'mirror delete': { step: onTopic('Delete', (at, [name]) => deleteMirror(at, name)) },
+  'mirror repair': { step: onTopic('Repair', (at, [name]) => repairMirror(at, name)) },
   'mirror resume': { step: onTopic('Resume', resume) },
   'mirror promote': { step: onTopic('Promote', promote) },
   'mirror failover': { step: onTopic('Fail over', failOver) },

@@ -4,7 +4,7 @@
 // The action's `plan` turns the values into:
 //
 // - `command`, the equal command line or a function of the dry run's result, and `about`, which says what will happen.
-// - `dryRun()`, which throws if the change is refused, and `review(result)`, which shows its result. An error
+// - `dryRun()`, if the API has one, which throws if the change is refused, and `review(result)`, which shows its result. An error
 //   can have `details` to show. A result can have a `consent` to deletions, which the user must give. Its
 //   `release()` undoes what the consent has prepared, if the user leaves the review.
 // - `confirm`, the text to type if the change cannot be undone, and `button`, the label that applies the change.
@@ -60,7 +60,7 @@ async function startReview(state) {
   const review = { plan, step: 'checking', typed: '' };
   update(state, { review, error: null });
   try {
-    update(review, { result: await plan.dryRun(), step: 'ready' });
+    update(review, { result: await plan.dryRun?.(), step: 'ready' });
   } catch (error) {
     update(review, { error, step: 'refused' });
   }
@@ -126,7 +126,7 @@ function reviewStep(state) {
       h('p.lines', sentence(error.message)),
       step === 'failed' && !(error.status < 500) && h('p', 'The change may have been applied. Check before you repeat it.')),
     error?.details && h('div.stack', error.details),
-    hasPassed && h('div.stack', h('p.passed', icon('good'), h('strong', 'Dry run passed.'), ' Nothing has changed yet.'), plan.review?.(result)),
+    hasPassed && h('div.stack', plan.dryRun && h('p.passed', icon('good'), h('strong', 'Dry run passed.'), ' Nothing has changed yet.'), plan.review?.(result)),
     h('div.field', h('span', 'The same on the command line'), command(typeof plan.command === 'function' ? plan.command(result) : plan.command)),
   ];
   const consent = hasPassed && result?.consent?.isNeeded && h('div.consent', result.consent.view());
@@ -140,14 +140,14 @@ export function field({ name, label, hint, type, options, ...attributes }, value
   const oninput = ({ target }) => update(values, { [name]: type === 'checkbox' ? target.checked : target.value });
   const shared = { name, oninput, onchange: oninput, ...attributes };
   if (type === 'checkbox') {
-    return h('label.check', h('input', { ...shared, type, checked: values[name] }), h('span', label, h('small', hint)));
+    return h('label.check', { key: name }, h('input', { ...shared, type, checked: values[name] }), h('span', label, h('small', hint)));
   }
   const text = { ...shared, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' };
   const option = ([value, title]) => h('option', { value, selected: value === (values[name] ?? '') }, title);
   let control = h('input', { ...text, type, value: values[name] });
   if (options) control = h('select', shared, options.map(option));
   if (type === 'lines') control = h('textarea', { ...text, rows: 3, mounted: area => (area.value = values[name] ?? '') });
-  return h('label.field', h('span', label), control, hint && h('small', hint));
+  return h('label.field', { key: name }, h('span', label), control, hint && h('small', hint));
 }
 
 /** Parses lines of `key=value`. The error does not repeat a line, because it may hold a secret. */

@@ -1,10 +1,10 @@
 // Changes, pauses and deletes a link, and unregisters a cluster.
 
-import { path, request } from '../api.js';
+import { path, poll, request } from '../api.js';
 import { commandLine } from '../ui/format.js';
-import { notices } from '../ui/widgets.js';
+import { assessment, notices } from '../ui/widgets.js';
 import { ACL_WARNING, mirrorsAcls } from './create.js';
-import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
+import { ASSESS_EVERY_MS, configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
 
 export const linkCommand = (verb, at, ...flags) => commandLine('link', verb, at.name, '--cluster', at.cluster, flags);
 
@@ -56,7 +56,11 @@ export function deleteLink(at) {
         about: `Deletes the link. Its topics stay on ${at.cluster}.`,
         command: linkCommand('delete', at, force && '--failover-mirrors'),
         dryRun: () => send(true),
-        review: link => notices('warn', link.warnings),
+        review(link) {
+          // The loss stays current while the dialog is open.
+          const { fresh, error } = force ? poll(at.kafka, ASSESS_EVERY_MS) : {};
+          return [(fresh || error) && assessment(fresh?.protection, true), notices('warn', link.warnings)];
+        },
         confirm: at.name,
         button: 'Delete link',
         async run() {

@@ -149,7 +149,12 @@ export function promoteLink(link, values) {
           reverse && '--reverse', back_link && ['--back-link', back_link], skipFlag(skip_topics)),
         dryRun,
         /** @param {Operation} row */
-        review: row => [assessment(row.protection), planView(row, afterwards(row))],
+        review(row) {
+          // The plan stays current while the dialog is open.
+          const { data: latest = row, error } = poll(`${at.own}/operation:promote`, ASSESS_EVERY_MS, dryRun);
+          if (error) return [notices('bad', [`The dry run no longer passes. ${error.message}`]), error.details];
+          return [assessment(latest.protection), planView(latest, afterwards(latest))];
+        },
         confirm: at.name,
         button: topics ? 'Promote wave' : 'Promote',
         run,

@@ -1,11 +1,12 @@
 // The fleet's nodes and relays.
 
-import { pollFleet } from '../api.js';
+import { openDialog } from '../actions/dialog.js';
+import { path, pollFleet, request } from '../api.js';
 import { leaderOf } from '../stage.js';
 import { h } from '../ui/dom.js';
-import { count, number, sentence, words } from '../ui/format.js';
+import { commandLine, count, number, sentence, words } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { badge, card, codeBadge, command, empty, loaded, muted, pageHeader } from '../ui/widgets.js';
+import { badge, card, change, codeBadge, command, empty, loaded, muted, pageHeader } from '../ui/widgets.js';
 
 const DUTIES = { MIRRORS: 'Mirrors', DRAINS: 'Drained', STOPS: 'Shutting down' };
 
@@ -20,6 +21,17 @@ export function fleetPage() {
   ];
 }
 
+function dutyButton({ name, duty }) {
+  const [verb, label, about] = duty === 'DRAINS' ? ['undrain', 'Undrain', 'The node takes partitions again.']
+    : ['drain', 'Drain', 'The node hands its partitions to other nodes, and keeps its role in Raft.'];
+  const target = path`lockstep/v1/nodes/${name}`;
+  const plan = () => ({
+    about, command: commandLine('node', verb, name), button: label,
+    run: async () => void (await request('POST', `${target}:${verb}`)),
+  });
+  return duty !== 'STOPS' && change('admin', label, () => openDialog({ title: `${label} the node ${name}`, plan }), 'small');
+}
+
 function nodeTable(fleet) {
   const moving = ({ leaving, coming }) => leaving + coming > 0 && h('p.reason', `${leaving} leaving, ${coming} coming`);
   return table('nodes', {
@@ -32,6 +44,7 @@ function nodeTable(fleet) {
       { title: 'Peer address', cell: node => (node.address ? h('code', node.address) : muted('none')) },
       { title: 'Version', cell: node => h('span.unbroken', node.version) },
       { title: 'Partitions', style: 'number', cell: node => [number(node.assignments), moving(node)], sort: node => node.assignments },
+      { title: 'Action', style: 'number', cell: dutyButton },
     ],
   });
 }

@@ -10,7 +10,7 @@ const PAGE_ROWS = 50;
  * `search` returns the text that the filter matches. `select` has the `id` of a row, and the `actions` for chosen rows.
  */
 export function table(name, { rows, columns, search, select, tools }) {
-  const state = pageState(name, { filter: '', page: 0, column: null, sign: 1, chosen: new Set() });
+  const state = pageState(name, { ...fromAddress(name), chosen: new Set() });
   const matching = arrange(rows, state, search, columns[state.column]?.sort);
   const page = Math.min(state.page, Math.max(0, Math.ceil(matching.length / PAGE_ROWS) - 1));
   const shown = matching.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS);
@@ -28,7 +28,7 @@ export function table(name, { rows, columns, search, select, tools }) {
     columns.map(({ title, cell, style }) => h('td', { class: style, 'data-label': title }, cell(row))));
   const filter = search && h('input', {
     type: 'search', placeholder: 'Filter  ( / )', 'aria-label': `Filter ${name}`, value: state.filter,
-    oninput: ({ target }) => update(state, { filter: target.value, page: 0 }),
+    oninput: ({ target }) => arrangeBy(state, { filter: target.value, page: 0 }),
   });
   const selection = chosen.length > 0 && [h('span.muted', `${number(chosen.length)} selected`), select.actions(chosen)];
   return h('div', { key: name },
@@ -42,9 +42,30 @@ export function table(name, { rows, columns, search, select, tools }) {
     matching.length > PAGE_ROWS && pager(state, page, matching.length));
 }
 
+const addressQuery = () => new URLSearchParams(location.hash.split('?')[1]);
+
+/** The filter, the order and the page are part of the address, so they survive a reload and the way back. */
+function fromAddress(name) {
+  const value = key => addressQuery().get(`${name}.${key}`);
+  const whole = key => Number.parseInt(value(key), 10) || 0;
+  const sort = whole('sort');
+  return { name, filter: value('filter') ?? '', page: Math.max(whole('page'), 0), column: sort ? Math.abs(sort) - 1 : null, sign: sort < 0 ? -1 : 1 };
+}
+
+function arrangeBy(state, changes) {
+  update(state, changes);
+  const { name, filter, page, column, sign } = state;
+  const query = addressQuery();
+  for (const [key, value] of Object.entries({ filter, page, sort: column !== null && sign * (column + 1) })) {
+    if (value) query.set(`${name}.${key}`, value);
+    else query.delete(`${name}.${key}`);
+  }
+  history.replaceState(null, '', (location.hash.split('?')[0] || '#/') + (query.size > 0 ? `?${query}` : ''));
+}
+
 function arrange(rows, { filter, sign }, search, sort) {
   const wanted = filter.trim().toLowerCase();
-  const matching = rows.filter(row => !wanted || search(row).toLowerCase().includes(wanted));
+  const matching = rows.filter(row => !wanted || !search || search(row).toLowerCase().includes(wanted));
   if (!sort) return matching;
   // An unknown value sorts as the largest.
   const keyed = matching.map(row => [sort(row) ?? Infinity, row]);
@@ -53,14 +74,14 @@ function arrange(rows, { filter, sign }, search, sort) {
 
 function heading({ title, sort, style }, index, state) {
   const order = state.column === index && (state.sign > 0 ? 'ascending' : 'descending');
-  const onclick = () => update(state, { column: index, sign: order ? -state.sign : style === 'number' ? -1 : 1, page: 0 });
+  const onclick = () => arrangeBy(state, { column: index, sign: order ? -state.sign : style === 'number' ? -1 : 1, page: 0 });
   return h('th', { scope: 'col', class: style, 'aria-sort': order }, sort ? h('button.sort', { type: 'button', onclick }, title) : title);
 }
 
 function pager(state, page, total) {
   const end = Math.min(total, (page + 1) * PAGE_ROWS);
   const step = (label, by, disabled) =>
-    h('button.small', { type: 'button', disabled, onclick: () => update(state, { page: page + by }) }, label);
+    h('button.small', { type: 'button', disabled, onclick: () => arrangeBy(state, { page: page + by }) }, label);
   return h('footer.pager', h('span.muted', `${number(page * PAGE_ROWS + 1)}–${number(end)} of ${number(total)}`),
     step('Previous', -1, page === 0), step('Next', 1, end === total));
 }

@@ -41,6 +41,7 @@ const FILES: &[(&str, &str)] = files![
     "actions/links.js",
     "actions/mirrors.js",
     "actions/operations.js",
+    "actions/repair.js",
     "actions/rescue.js",
     "actions/progress.js",
     "api.js",

@@ -212,10 +212,12 @@ fn next_steps(scope: &Scope<'_>, health: &Health, error: Option<MirrorError>, na
                 | SourcePartitionsDecreased
                 | UnexpectedTruncation
                 | UnsupportedMessageFormat
-                | ForeignWrite
                 | DestinationLogDiverged,
             ),
         ) => each("mirror failover"),
+        (_, Some(ForeignWrite)) => {
+            names.iter().map(|name| scope.topic_command("mirror repair", name, " --dry-run")).collect()
+        }
         (_, Some(SourceTopicMayBeDeleted | DestinationTopicChanged)) => each("mirror delete"),
         (Health::Failed, Some(RetentionGap | GapFillRefused)) => {
             [vec![scope.set_command("gap.fill", "auto")], each("mirror resume")].concat()

@@ -3,6 +3,7 @@
 mod drawing;
 mod links;
 mod many_topics;
+mod repair;
 mod rescue;
 mod round_trip;
 mod skipped_history;
