@@ -27,6 +27,7 @@ use crate::error::{OpenError, SubmitError};
 use crate::network::{AppendAssembler, RaftClientFactory, Rpc};
 use crate::options::Options;
 use crate::raft::{Membership, Raft, RaftState};
+use crate::restart;
 use crate::runtime::with_entropy;
 use crate::status::LeaderState;
 use crate::store::{self, Applied, CatalogStateMachine, CreateMode, Store, StoreFailure, StoreIdentity};
@@ -199,11 +200,15 @@ impl Consensus {
         // A store also has no members after an interrupted bootstrap, so an empty membership alone does not
         // mean that the node is joining.
         let is_joining = waiting || matches!(start, StartMode::Join);
-        let (store, closed) = Store::new(db, dir, &path, options.disk_delay.clone()).map_err(store_failed)?;
+        let (mut store, closed) =
+            Store::new(db, dir, &path, options.disk_delay.clone()).map_err(store_failed)?;
         let failure = store.failure();
         let snapshot = store.load().map_err(store_failed)?;
         let purges = store.watch_size(options.log_window_bytes).map_err(store_failed)?;
-        let machine = CatalogStateMachine::new(store.clone(), snapshot);
+        let mut machine = CatalogStateMachine::new(store.clone(), snapshot);
+        restart::give_up_leadership(identity.node_id, &mut store, &mut machine)
+            .await
+            .map_err(|e| start_failed(&path, e))?;
         let (applied, membership) = (machine.watch(), machine.membership());
         let calls = Rpc::new(options.peers.clone());
         let raft =

@@ -41,6 +41,7 @@ mod offload;
 mod options;
 mod raft;
 mod recover;
+mod restart;
 mod runtime;
 mod status;
 mod store;
