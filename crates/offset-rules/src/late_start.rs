@@ -1,7 +1,7 @@
 //! Finds the groups that still need records from before a mirror's start.
 //!
-//! A mirror starts late by an operator's choice, or because its topic had deleted records before it became a mirror. A
-//! group that has not read that history yet would skip it after a move.
+//! A mirror starts late by an operator's choice, after a repair, or because its topic had deleted records before it became
+//! a mirror. A group that has not read that history yet would skip it after a move.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,7 @@ fn has_own_start(mirror: &MirrorTopic) -> bool {
 fn late_below(mirror: &MirrorTopic, partition: u32) -> i64 {
     if has_own_start(mirror) {
         i64::MAX
-    } else if mirror.existing_topic().is_some() {
+    } else if mirror.existing_topic().is_some() || mirror.repaired_end(partition).is_some() {
         let start = mirror.first_held(partition).unwrap_or_else(|| mirror.adopted_end(partition));
         mirror.skipped_records_end(partition, start)
     } else {
@@ -44,8 +44,8 @@ fn late_below(mirror: &MirrorTopic, partition: u32) -> i64 {
 /// Returns true if the mirror can begin after its source.
 pub fn may_start_late(mirror: &MirrorTopic) -> bool {
     let mut partitions = 0..mirror.partitions.len() as u32;
-    has_own_start(mirror)
-        || (mirror.existing_topic().is_some() && partitions.any(|index| late_below(mirror, index) > 0))
+    let has_own_records = mirror.existing_topic().is_some() || mirror.history_skip.is_some();
+    has_own_start(mirror) || (has_own_records && partitions.any(|index| late_below(mirror, index) > 0))
 }
 
 /// Returns the mirrors whose log starts decide whether a group would skip records. The others need no request.

@@ -53,7 +53,8 @@ table! {
     LinkTaken(Error, HidesLoss) in NotChecked:
         "Another fleet has recovered the link, or this fleet was restored to a state from before the link's last change.",
         "This fleet changes nothing for the link, and shows the mirrors as it last knew them.",
-        "Use the other fleet. Run 'lockstep link delete LINK' in this one, which leaves both clusters as they are.";
+        "After a restore, run 'lockstep link recover LINK'. If another fleet has the link, use that fleet, and run \
+         'lockstep link delete LINK' in this one, which leaves both clusters as they are.";
     TopicNotMirrored(Error, HidesLoss) in TopicNotMirrored:
         "The link's filters select a topic that has no mirror.",
         "A failover loses the whole topic.",
@@ -143,7 +144,8 @@ table! {
         "Another producer has written to a mirror, or the source has lost records that the mirror holds.",
         "The two topics have different records at the same offsets.",
         "While the source responds, 'lockstep verify TOPIC --link LINK' finds the difference. To keep the mirror's \
-         records, fail it over. For an exact copy, save the records that the source lacks, and then recreate the \
+         records, fail it over. To empty only its failed partitions, run 'lockstep mirror repair TOPIC --link LINK \
+         --dry-run'. For an exact copy, save the records that the source lacks, and then recreate the \
          mirror with its topic.";
     RecordsMissing(Error, Incomplete) in RecordsMissing:
         "A mirror has deleted records that its source still has.",

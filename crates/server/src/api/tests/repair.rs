@@ -71,6 +71,23 @@ async fn a_repair_empties_only_the_failed_partition_once_the_source_has_passed_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_group_that_would_skip_the_emptied_records_is_a_risk_and_refuses_a_promotion() {
+    let node = written("3000000000000").await;
+    node.east().commit("billing", "orders", 0, 1);
+    node.east().write_until("orders", 0, END + 3);
+    repair(&node, &[END]).await;
+    let names_group = |row: &Value| row["protection"]["risks"].to_string().contains("'billing' would skip");
+    let row = node.wait_for(&format!("{MIRRORS}/orders"), names_group).await;
+    assert_ne!(row["protection"]["level"], "PROTECTED");
+    let plan =
+        node.post(&format!("{OPERATION}:promote?validate_only=true"), json!({"block_writes": false})).await;
+    assert_mentions(&plan.body["outcomes"], "billing");
+
+    node.east().commit("billing", "orders", 0, END);
+    node.wait_for(&format!("{MIRRORS}/orders"), |row| !names_group(row)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_topic_that_needs_its_history_is_not_repaired() {
     let node = written("-1").await;
     node.east().write_until("orders", 0, END + 3);
