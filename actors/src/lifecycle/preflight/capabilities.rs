@@ -137,7 +137,8 @@ impl<'a> Destination<'a> {
     pub fn refuse_gaps(&self, gaps: &str, link: &Link) -> Result<(), PreflightError> {
         let context = format!(
             "The new source {gaps}. To fill gaps with empty records that consumers see, run 'lockstep link update {} \
-             --cluster {} --config gap.fill=record', and repeat the command.",
+             --cluster {} --config gap.fill=record', and repeat the command. A reverse link that exists \
+             already needs the key itself.",
             link.name, link.destination
         );
         self.require(self.capabilities.marker_obstacle().as_slice(), &context)

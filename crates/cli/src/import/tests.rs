@@ -106,7 +106,7 @@ fn an_alternative_inside_a_group_stays_a_regular_expression() {
 
 #[test]
 fn each_difference_from_the_flow_gets_a_warning() {
-    let identity = "B->A.enabled=true\nreplication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
+    let identity = "B->A.enabled=true\nB->A.topics=orders-1\nreplication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
     for (line, warning) in [
         ("refresh.topics.enabled=false", "always mirrors new topics"),
         ("sync.topic.configs.enabled=false", "always syncs the configs"),

@@ -85,6 +85,12 @@ pub fn on_queue_end(end: &QueueEnd) -> Option<ErrorAction> {
 fn on_gap_refused(gap: Gap, code: Option<ErrorCode>, message: &str) -> ErrorAction {
     let error = MirrorError::GapFillRefused;
     match code {
+        Some(UNSUPPORTED_FOR_MESSAGE_FORMAT) => ErrorAction::Park {
+            error,
+            message: format!(
+                "{message}; delete the config message.format.version of the destination's topic"
+            ),
+        },
         Some(_) => ErrorAction::Park {
             error,
             message: format!(
@@ -156,7 +162,7 @@ fn on_produce_error(code: ErrorCode, offset: i64, message: String) -> ErrorActio
     }
 }
 
-const UNSUPPORTED_FOR_MESSAGE_FORMAT: ErrorCode = ErrorCode(43);
+pub(crate) const UNSUPPORTED_FOR_MESSAGE_FORMAT: ErrorCode = ErrorCode(43);
 const UNSUPPORTED_COMPRESSION_TYPE: ErrorCode = ErrorCode(76);
 
 /// Returns the action for a stopped fetch.
@@ -258,6 +264,15 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_marker_that_an_old_message_format_refuses_names_the_config() {
+        let gap = Gap::removed(1, 2, 0);
+        let action = on_gap_refused(gap, Some(UNSUPPORTED_FOR_MESSAGE_FORMAT), "refused");
+        assert!(
+            matches!(action, ErrorAction::Park { message, .. } if message.contains("message.format.version"))
+        );
     }
 
     /// Every fetch error leads to a new resume check. Only an authorization error needs an operator.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::late_writes::GapAction;
 use super::{AppendQueue, EarlyFill, LateMarkers, NextItem, PendingItem, QueueStopReason, SendPermit};
+use crate::partition::error_policy::UNSUPPORTED_FOR_MESSAGE_FORMAT;
 
 /// The maximum number of offsets in one fill. A closing queue must wait for the fill in flight, and a broker
 /// appends markers one at a time, at a measured 10,000 to 30,000 per second.
@@ -174,9 +175,11 @@ impl AppendQueue {
                 self.assert_invariants();
                 return Some(gap);
             }
-            // The broker checks authorization before it writes any marker.
-            Err(GapFillError::Rejected { code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED }) => {
-                let code = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+            // The broker checks the authorization and the topic's message format before it writes any marker.
+            Err(GapFillError::Rejected {
+                code: code @ (ErrorCode::CLUSTER_AUTHORIZATION_FAILED | UNSUPPORTED_FOR_MESSAGE_FORMAT),
+            }) => {
+                let code = Some(code);
                 let gap =
                     if let Some(PendingItem::Gap(whole, _)) = self.pending.front() { *whole } else { gap };
                 (QueueStopReason::GapFillRefused { gap, code }, false)

@@ -120,7 +120,7 @@ pub fn choose_with(
                 destination: source.name.clone(),
                 source: Some(link.destination.clone()),
                 source_cluster_id: link.destination_cluster_id.clone(),
-                configs: reverse_syncs::configs(link),
+                configs: reverse_syncs::configs(catalog, link),
             }))
         }
     }
@@ -155,7 +155,9 @@ pub fn expected(catalog: &Catalog, link: &Link) -> Link {
     let all: Vec<_> = catalog.routes().opposite(link).filter(|back| back.prefix().is_empty()).collect();
     match all[..] {
         [only] => only.clone(),
-        _ => catalog.with_defaults(Link { configs: reverse_syncs::configs(link), ..Link::default() }),
+        _ => {
+            catalog.with_defaults(Link { configs: reverse_syncs::configs(catalog, link), ..Link::default() })
+        }
     }
 }
 

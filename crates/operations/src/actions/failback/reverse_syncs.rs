@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::Link;
 use catalog::following::{ACL_KEYS, CUT_KEYS, LOG_START_KEYS, OFFSET_KEYS, SCHEMA_KEYS};
+use catalog::{Catalog, Link};
 use serde_json::Value;
 use settings::filters::{EVERY_GROUP, EVERY_SUBJECT};
 use settings::key::Key;
@@ -86,8 +86,15 @@ fn flags<'a>(mut values: BTreeMap<String, String>, keys: impl IntoIterator<Item 
 }
 
 /// Returns the configs of a new reverse link for the whole of `link`.
-pub fn configs(link: &Link) -> BTreeMap<String, String> {
+pub fn configs(catalog: &Catalog, link: &Link) -> BTreeMap<String, String> {
     let mut configs = link.reverse_configs();
+    // Visible fillers were usually chosen for the destination. The source gets them only if it has no other way.
+    let source = catalog.capabilities.get(&link.source_cluster_id);
+    if Link::fills_gaps_by(&link.configs, "record")
+        && source.is_some_and(|known| known.marker_obstacle().is_some())
+    {
+        configs.insert(GAP_FILL.name.to_owned(), "record".to_owned());
+    }
     // This key does not follow later, because only a request can remove a record.
     configs.extend(link.own_configs().remove_entry(RECOVERY_RECORD_ENABLE.name));
     configs.insert(SOURCE_CLUSTER.name.to_owned(), link.destination.to_string());
@@ -231,7 +238,7 @@ mod tests {
             (&CUT_TIMEOUT_MS, "5000"),
             (&STAGING_MAX_BYTES, "2000000"),
         ]);
-        let mut back = configs(&forward);
+        let mut back = configs(&Catalog::default(), &forward);
         back.remove(SOURCE_CLUSTER.name);
         assert_eq!(back, forward.configs);
         assert!(warnings(&forward, &link(&[]))[0].ends_with("--config failover.consistency=transactional"));
@@ -240,7 +247,7 @@ mod tests {
     #[test]
     fn the_way_back_swaps_the_schema_contexts() {
         let forward = link(&[(&SCHEMA_SYNC_ENABLE, "true"), (&SCHEMA_CONTEXT, ".east")]);
-        let back = Link { configs: configs(&forward), ..Link::default() };
+        let back = Link { configs: configs(&Catalog::default(), &forward), ..Link::default() };
         assert_eq!(
             (back.syncs_schemas(), back.source_schema_context(), back.schema_context()),
             (true, "east", "")

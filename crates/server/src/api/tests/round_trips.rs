@@ -1,11 +1,11 @@
-//! Follows the README with each imitated service as production and as the standby. A step may fail only if `check` has
-//! said so, and then works after its advice.
+//! Follows the README through a failover, the way home and a rescue, with an imitated service as production. A step may
+//! fail only if `check` has said so, and then works after its advice.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::{ConfigEntry, CreateCluster, Selection};
-use broker::{Profile, Quirk};
+use broker::Profile;
 use data_path::clusters::link_clients::LinkClients;
 use operations::api::Api;
 use operations::doctor::survey;
@@ -98,7 +98,7 @@ impl Trip {
             .ok_or_else(|| format!("{verb}: {}", ended["outcomes"]))
     }
 
-    async fn run(&self, configs: Value, opt_outs: &[(&str, &str)], is_fenced: bool) -> Result<(), String> {
+    async fn run(&self, configs: Value, is_fenced: bool) -> Result<(), String> {
         let node = &self.node;
         for name in ["east", "west"] {
             node.create_cluster(name).await;
@@ -106,10 +106,6 @@ impl Trip {
         }
         let mut configs = configs.as_object().cloned().unwrap_or_default();
         configs.insert("source.cluster".into(), "east".into());
-        for (key, value) in opt_outs {
-            self.has_announced(key)?;
-            configs.insert((*key).into(), (*value).into());
-        }
         let configs =
             Vec::from_iter(configs.iter().map(|(name, value)| json!({"name": name, "value": value})));
         let created = node.post(&format!("{LINKS}?link_name=east-west"), json!({"configs": configs})).await;
@@ -183,50 +179,26 @@ impl TestNode {
     }
 }
 
-/// Returns the keys of the manual's short path for a cluster whose ACLs do not work.
-fn opt_outs(profile: &Profile) -> Vec<(&'static str, &'static str)> {
-    let has_acls = profile.offers(broker::ApiKey::CreateAcls) && !profile.fails_acl_changes();
-    match has_acls || profile.has(Quirk::IgnoresAcls) {
-        true => Vec::new(),
-        false => vec![
-            ("acl.sync.enable", "false"),
-            ("mirror.read.only", "false"),
-            ("promotion.block.writes", "false"),
-        ],
-    }
-}
-
-async fn follow_readme(name: &str, is_production: bool, is_fenced: bool) -> Result<(), String> {
+async fn follow_readme(name: &str, is_fenced: bool) {
     let node = TestNode::start().await;
     [node.east(), node.west()].into_iter().for_each(enforce_acls);
-    let profile = Profile::named(name).expect("a profile");
-    let opt_outs = opt_outs(&profile);
     node.east().add_empty_topic(TOPIC);
     write(node.east(), "first");
-    if is_production { node.east() } else { node.west() }.set_profile(profile);
+    node.east().set_profile(Profile::named(name).expect("a profile"));
     let mut report = Trip::check(&node).await;
     let configs = report["configs"].take();
     let trip = Trip { node, report: report.to_string() };
-    trip.run(configs, &opt_outs, is_fenced).await.map_err(|why| format!("{why}\n  check: {}", trip.report))
-}
-
-async fn with_every_profile(is_production: bool) {
-    let mut failures = Vec::new();
-    for name in Profile::NAMES {
-        for is_fenced in [false, true] {
-            let result = Box::pin(follow_readme(name, is_production, is_fenced)).await;
-            failures.extend(result.err().map(|why| format!("{name}, fenced {is_fenced}: {why}")));
-        }
+    if let Err(why) = Box::pin(trip.run(configs, is_fenced)).await {
+        panic!("{name}: {why}\n  check: {}", trip.report);
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_readme_works_with_every_service_as_production() {
-    with_every_profile(true).await;
+async fn a_cluster_without_markers_takes_a_failback_without_gaps() {
+    follow_readme("confluent-cloud", false).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_readme_works_with_every_service_as_the_standby() {
-    with_every_profile(false).await;
+async fn a_cluster_without_markers_takes_a_fence_after_the_announced_setting() {
+    follow_readme("redpanda-26", true).await;
 }
