@@ -34,7 +34,10 @@ fn all_topics_of_a_large_link_fail_over_together() {
         browser.open(&format!("{}/{LINK_PAGE}", node.url()))?;
         browser.wait_for("1–50 of 520")?;
         browser.click("Next")?;
-        let page = browser.wait_for("51–100 of 520")?;
+        browser.wait_for("51–100 of 520")?;
+        // The risks above the table can name topics too.
+        let page =
+            browser.run("return document.querySelector('table[aria-label=topics]').innerText")?.to_string();
         ensure!(page.matches("topic-").count() == 50 && page.contains("topic-099"), "{page}");
 
         browser.click("Fail over link")?;
