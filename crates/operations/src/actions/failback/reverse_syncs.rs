@@ -88,17 +88,18 @@ fn flags<'a>(mut values: BTreeMap<String, String>, keys: impl IntoIterator<Item 
 /// Returns the configs of a new reverse link for the whole of `link`.
 pub fn configs(catalog: &Catalog, link: &Link) -> BTreeMap<String, String> {
     let mut configs = link.reverse_configs();
-    // Visible fillers were usually chosen for the destination. The source gets them only if it has no other way.
-    let source = catalog.capabilities.get(&link.source_cluster_id);
-    if Link::fills_gaps_by(&link.configs, "record")
-        && source.is_some_and(|known| known.marker_obstacle().is_some())
-    {
-        configs.insert(GAP_FILL.name.to_owned(), "record".to_owned());
-    }
+    configs.extend(visible_fillers(catalog, link));
     // This key does not follow later, because only a request can remove a record.
     configs.extend(link.own_configs().remove_entry(RECOVERY_RECORD_ENABLE.name));
     configs.insert(SOURCE_CLUSTER.name.to_owned(), link.destination.to_string());
     configs
+}
+
+/// Returns `gap.fill=record` for a link that writes to the source of `link`. That value was usually chosen for the
+/// destination, so the source gets it only if it takes no markers.
+pub(super) fn visible_fillers(catalog: &Catalog, link: &Link) -> Option<(String, String)> {
+    catalog.capabilities.get(&link.source_cluster_id)?.marker_obstacle()?;
+    Link::fills_gaps_by(&link.configs, "record").then(|| (GAP_FILL.name.to_owned(), "record".to_owned()))
 }
 
 /// Returns the flags that give a new reverse link the syncs of `link`.

@@ -220,8 +220,8 @@ pub fn way_back(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         && GapFill::from_configs(&scope.link.configs) != GapFill::Record
     {
         limits.push(format!(
-            "{label} lacks {}, so a failback refuses a topic with a fence, transactions or compaction; then set \
-             gap.fill=record on this link, whose empty records consumers see",
+            "{label} lacks {}, so neither a failback nor a rescue can copy a topic with a fence, transactions or compaction; \
+             before those, set gap.fill=record on this link, whose empty records consumers see",
             lacking.name()
         ));
     }

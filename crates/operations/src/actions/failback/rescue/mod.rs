@@ -203,6 +203,10 @@ fn draft_link(api: &Api, catalog: &Catalog, link: &Link, obstacles: &Obstacles) 
         destination: source.name.clone(),
         source: Some(link.destination.clone()),
         source_cluster_id: link.destination_cluster_id.clone(),
-        configs: values.chain(synced).map(|(key, value)| (key.name.to_owned(), value.to_owned())).collect(),
+        configs: values
+            .chain(synced)
+            .map(|(key, value)| (key.name.to_owned(), value.to_owned()))
+            .chain(super::reverse_syncs::visible_fillers(catalog, link))
+            .collect(),
     })
 }
