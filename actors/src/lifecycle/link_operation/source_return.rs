@@ -117,7 +117,7 @@ async fn topics_to_block(
         return Ok(written);
     }
     if source.config().security.uses_aws_iam() {
-        return Ok(give_up(context, write_block::IAM_IGNORES_ACLS));
+        return Ok(give_up(context, crate::sync::acls::read_only::IAM_IGNORES_ACLS));
     }
     let without_acl = match write_block::open_topics(source, &written).await {
         Ok(without_acl) => without_acl,

@@ -24,13 +24,11 @@ use tokio::time::Instant;
 use super::attempt::{Attempt, Failure};
 use super::patterns::withdraw_for_all_links;
 use super::read::connect;
+use super::read_only::IAM_IGNORES_ACLS;
 use super::writer::rejections;
 use super::{ACLS_PER_REQUEST, AclWrite, read_back, read_only};
 use crate::sync::context::LinkContext;
 use crate::sync::known_rules::KnownRules;
-
-pub(crate) const IAM_IGNORES_ACLS: &str =
-    "no ACL stops the producers that log in with AWS IAM, as Lockstep does";
 
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);

@@ -6,6 +6,7 @@ use catalog::MirrorError;
 use kafka::ErrorCode;
 use kafka::record::split::{Gap, UnmirrorableBatch};
 
+use crate::pipeline::append_queue::gap::UNSUPPORTED_FOR_MESSAGE_FORMAT;
 use crate::pipeline::append_queue::{QueueEnd, QueueStopReason};
 use crate::pipeline::fetcher::FetchStopReason;
 
@@ -162,7 +163,6 @@ fn on_produce_error(code: ErrorCode, offset: i64, message: String) -> ErrorActio
     }
 }
 
-pub(crate) const UNSUPPORTED_FOR_MESSAGE_FORMAT: ErrorCode = ErrorCode(43);
 const UNSUPPORTED_COMPRESSION_TYPE: ErrorCode = ErrorCode(76);
 
 /// Returns the action for a stopped fetch.

@@ -91,9 +91,12 @@ pub fn preview<'a>(
     })
 }
 
+pub(crate) const IAM_IGNORES_ACLS: &str =
+    "no ACL stops the producers that log in with AWS IAM, as Lockstep does";
+
 /// The ACLs are still placed, because they stop the clients with other logins.
 fn open_to_iam(destination: &Client) -> Option<String> {
-    let why = super::write_block::IAM_IGNORES_ACLS;
+    let why = IAM_IGNORES_ACLS;
     destination.config().security.uses_aws_iam().then(|| {
         stay_open(&Failure::Refused(format!("{why}; deny them kafka-cluster:WriteData until a failover")))
     })

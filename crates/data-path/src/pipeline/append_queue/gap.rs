@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use super::late_writes::GapAction;
 use super::{AppendQueue, EarlyFill, LateMarkers, NextItem, PendingItem, QueueStopReason, SendPermit};
-use crate::partition::error_policy::UNSUPPORTED_FOR_MESSAGE_FORMAT;
 
 /// The maximum number of offsets in one fill. A closing queue must wait for the fill in flight, and a broker
 /// appends markers one at a time, at a measured 10,000 to 30,000 per second.
@@ -30,6 +29,8 @@ pub enum GapFillMethod {
     /// Gaps are not filled, and a gap fails the partition.
     Fail,
 }
+
+pub const UNSUPPORTED_FOR_MESSAGE_FORMAT: ErrorCode = ErrorCode(43);
 
 /// The reason why a gap was not filled, or is not known to be filled.
 #[derive(Clone, Debug, PartialEq, Eq)]
