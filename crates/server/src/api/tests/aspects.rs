@@ -297,7 +297,9 @@ async fn a_manager_that_starts_in_an_outage_claims_no_check_of_the_access() {
     let configs = [("acl.sync.enable", "true"), ("acl.filters", settings::acl_filters::EXAMPLE)];
     let data = configs.map(|(name, value)| json!({"name": name, "value": value}));
     assert!(node.put(&format!("{LINK}/configs:alter"), json!({"data": data})).await.status < 300);
-    node.mark_mirror_ready("orders").await;
+    // Another producer's records would hold the link.
+    node.west().add_empty_topic("orders");
+    node.mark_existing_topic_ready("orders").await;
     // The previous manager has left this result.
     let mut differences = AccessDifferences::default();
     differences.refused.listed.push(AccessDifference::new("User:app", "a DENY", ["orders".into()].into()));

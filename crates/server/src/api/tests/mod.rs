@@ -255,6 +255,10 @@ impl TestNode {
     /// Creates the mirror's topic with the source's records and marks the mirror as set up, as the data plane does.
     async fn mark_mirror_ready(&self, topic: &str) {
         self.west().add_topic(topic);
+        self.mark_existing_topic_ready(topic).await;
+    }
+
+    async fn mark_existing_topic_ready(&self, topic: &str) {
         let ready = Action::MirrorReady {
             mirror: self.link().key(&topic.into()),
             destination_topic_id: self.west().topic_id(topic).expect("a topic"),
