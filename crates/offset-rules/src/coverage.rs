@@ -129,8 +129,8 @@ impl UnsyncedOffsets {
         let notices = [
             (
                 &self.overlooked,
-                "these groups read the link's topics, but its filters do not select them; select them with --groups, or \
-                 leave them out with --exclude-groups",
+                "these groups read the link's topics, but its filters do not select them; include or exclude them in \
+                 consumer.offset.group.filters",
             ),
             (
                 &self.left_out,

@@ -53,7 +53,7 @@ impl Repair {
             return Err(Failure::new(
                 "nothing was deleted, because only the mirror has some of these records",
             )
-            .hint("save them with --export FILE, or give them up with --discard"));
+            .hint("save them with 'lockstep mirror repair TOPIC --link LINK --export FILE', or give them up with --discard"));
         }
         let prompt = format!(
             "Delete all records of {} of the mirror '{topic}'? A failover will lack what the source has at these offsets.",

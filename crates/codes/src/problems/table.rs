@@ -53,7 +53,7 @@ table! {
     LinkTaken(Error, HidesLoss) in NotChecked:
         "Another fleet has recovered the link, or this fleet was restored to a state from before the link's last change.",
         "This fleet changes nothing for the link, and shows the mirrors as it last knew them.",
-        "After a restore, run 'lockstep link recover LINK'. If another fleet has the link, use that fleet, and run \
+        "After a restore, run 'lockstep link recover LINK --destination CLUSTER'. If another fleet has the link, use that fleet, and run \
          'lockstep link delete LINK' in this one, which leaves both clusters as they are.";
     TopicNotMirrored(Error, HidesLoss) in TopicNotMirrored:
         "The link's filters select a topic that has no mirror.",
