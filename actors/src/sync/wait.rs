@@ -16,11 +16,11 @@ use crate::sync::side::Side;
 const NEXT_STEP: &str = "Bring those brokers back, or run 'lockstep mirror failover', which stops the mirror with the \
                          records that it has";
 
-/// A stop's pauses before this many attempts add up to six seconds.
+/// The number of retries after which a stop gives up on an unknown error. They take about six seconds.
 const UNKNOWN_ERROR_ATTEMPTS: usize = 5;
 
-/// Returns true if a step has retried for long enough an error that Kafka does not call retriable. The step then stays
-/// unfinished, so that the topic opens.
+/// Returns true if the retries are used up and Kafka does not call the error retriable. The stop then ends, and reports
+/// the step as unfinished.
 pub(crate) fn is_given_up(code: kafka::ErrorCode, attempt: usize) -> bool {
     attempt >= UNKNOWN_ERROR_ATTEMPTS && !code.is_retriable()
 }
