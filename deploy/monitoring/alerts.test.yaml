@@ -11,6 +11,10 @@ tests:
         values: 1x9 0x90
       - series: lockstep_link_healthy{job="lockstep",instance="b",link="east-west",cluster="west"}
         values: 1x100
+      - series: lockstep_link_health{job="lockstep",instance="a",link="east-west",cluster="west",health="DEGRADED"}
+        values: _x10 1x90
+      - series: lockstep_link_problem{job="lockstep",instance="a",link="east-west",cluster="west",code="FOREIGN_CONFIG",severity="ERROR"}
+        values: _x10 1x90
     alert_rule_test:
       - {alertname: LockstepLinkUnhealthy, eval_time: 11m}
       - alertname: LockstepLinkUnhealthy
@@ -18,7 +22,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west}
             exp_annotations:
-              summary: Link east-west to west is unhealthy.
+              summary: Link east-west to west is unhealthy. Its health is DEGRADED. A cause is FOREIGN_CONFIG.
               runbook_url: docs/operations/runbook.md#locksteplinkunhealthy
 
   - interval: 1m
@@ -62,7 +66,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: A failover of orders on link east-west would lose 1m 30s of records.
+              summary: A failover of orders on link east-west to west would lose 1m 30s of records.
               runbook_url: docs/operations/runbook.md#locksteprecoverypointexceeded
 
   - interval: 1m
@@ -78,7 +82,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: Mirror orders on link east-west is 1.2M offsets behind.
+              summary: Mirror orders on link east-west to west is 1.2M offsets behind.
               runbook_url: docs/operations/runbook.md#locksteplaghigh
 
   - interval: 1m
@@ -98,7 +102,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: The lag of orders on link east-west is unknown in 2 of its partitions.
+              summary: The lag of orders on link east-west to west is unknown in 2 of its partitions.
               runbook_url: docs/operations/runbook.md#locksteplagunknown
 
   - interval: 1m
@@ -114,7 +118,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: Mirror orders on link east-west has failed and needs a person.
+              summary: Mirror orders on link east-west to west has failed and needs a person.
               runbook_url: docs/operations/runbook.md#lockstepmirrorfailed
 
   - interval: 1m
@@ -132,7 +136,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: A partition of orders on link east-west makes no progress.
+              summary: A partition of orders on link east-west to west makes no progress. Its health is PARKED.
               runbook_url: docs/operations/runbook.md#lockstepmirrorstalled
 
   - interval: 1m
@@ -146,7 +150,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: The source of orders on link east-west deleted records before they were mirrored.
+              summary: The source of orders on link east-west to west deleted records before they were mirrored.
               runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
       - {alertname: LockstepRecordsLostToRetention, eval_time: 26m}
 
@@ -167,7 +171,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: The source of orders on link east-west deleted records before they were mirrored.
+              summary: The source of orders on link east-west to west deleted records before they were mirrored.
               runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
 
   - interval: 1m
@@ -181,7 +185,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: Mirror orders on link east-west has deleted records that its source still has.
+              summary: Mirror orders on link east-west to west has deleted records that its source still has.
               runbook_url: docs/operations/runbook.md#locksteprecordsdeletedearly
 
   - interval: 1m
@@ -195,7 +199,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
             exp_annotations:
-              summary: Consumers of orders on link east-west can still read fillers.
+              summary: Consumers of orders on link east-west to west can still read fillers.
               runbook_url: docs/operations/runbook.md#lockstepfillersnotcleaned
 
   - interval: 1m
@@ -225,7 +229,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, task: AclSync}
             exp_annotations:
-              summary: The task AclSync of link east-west has errors.
+              summary: The task AclSync of link east-west to west has errors.
               runbook_url: docs/operations/runbook.md#lockstepsyncerrors
 
   - interval: 1m
@@ -716,6 +720,6 @@ tests:
           - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west}
             exp_annotations:
               summary: >-
-                The source of link east-west has deleted records of 1 topics, which the standby still
+                The source of link east-west to west has deleted records of 1 topics, which the standby still
                 has. 'lockstep link rescue east-west' lists them.
               runbook_url: docs/operations/runbook.md#lockstepdeletiondelayed

@@ -40,7 +40,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Link {{ $labels.link }} to {{ $labels.cluster }} is unhealthy.
+          summary: >-
+            Link {{ $labels.link }} to {{ $labels.cluster }} is unhealthy.
+            {{- range printf "group by (health) (lockstep_link_health{job=%q,link=%q,cluster=%q})" $labels.job $labels.link $labels.cluster | query | sortByLabel "health" }}
+            Its health is {{ .Labels.health }}.{{ end }}
+            {{- range printf "group by (code) (lockstep_link_problem{job=%q,link=%q,cluster=%q,severity='ERROR',cause=''})" $labels.job $labels.link $labels.cluster | query | sortByLabel "code" }}
+            A cause is {{ .Labels.code }}.{{ end }}
           runbook_url: docs/operations/runbook.md#locksteplinkunhealthy
 
       - alert: LockstepLinkAtRisk
@@ -93,7 +98,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Link {{ $labels.link }} to {{ $labels.cluster }} has not been protected for an hour.
+          summary: >-
+            Link {{ $labels.link }} to {{ $labels.cluster }} has not been protected for an hour.
+            {{- range printf "group by (code) (lockstep_link_problem{job=%q,link=%q,cluster=%q,severity!='NOTICE',cause=''})" $labels.job $labels.link $labels.cluster | query | sortByLabel "code" }}
+            A cause is {{ .Labels.code }}.{{ end }}
           runbook_url: docs/operations/runbook.md#locksteplinknotprotected
 
       # A cut that exists and does not advance raises LockstepLinkAtRisk.
@@ -118,7 +126,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A failover of {{ $labels.topic }} on link {{ $labels.link }} would lose {{ $value | humanizeDuration }} of records.
+          summary: A failover of {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} would lose {{ $value | humanizeDuration }} of records.
           runbook_url: docs/operations/runbook.md#locksteprecoverypointexceeded
 
       - alert: LockstepLagHigh
@@ -130,7 +138,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} is {{ $value | humanize }} offsets behind.
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} is {{ $value | humanize }} offsets behind.
           runbook_url: docs/operations/runbook.md#locksteplaghigh
 
       # An unknown lag has no series, so the two rules above cannot fire. This rule also covers the partitions
@@ -146,7 +154,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The lag of {{ $labels.topic }} on link {{ $labels.link }} is unknown in {{ $value }} of its partitions.
+          summary: The lag of {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} is unknown in {{ $value }} of its partitions.
           runbook_url: docs/operations/runbook.md#locksteplagunknown
 
       # Stale metadata can lack a topic for a moment, so a missing source topic counts after two minutes.
@@ -159,7 +167,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} has failed and needs a person.
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} has failed and needs a person.
           runbook_url: docs/operations/runbook.md#lockstepmirrorfailed
 
       # One alert stands for all topics of a link, because a broker's default changes them all at once.
@@ -172,7 +180,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The source of link {{ $labels.link }} has deleted records of {{ $value }} topics, which the standby still
+            The source of link {{ $labels.link }} to {{ $labels.cluster }} has deleted records of {{ $value }} topics, which the standby still
             has. 'lockstep link rescue {{ $labels.link }}' lists them.
           runbook_url: docs/operations/runbook.md#lockstepdeletiondelayed
 
@@ -184,7 +192,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A partition of {{ $labels.topic }} on link {{ $labels.link }} makes no progress.
+          summary: >-
+            A partition of {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} makes no progress.
+            {{- range printf "group by (health) (lockstep_mirror_topic_health{job=%q,link=%q,cluster=%q,topic=%q})" $labels.job $labels.link $labels.cluster $labels.topic | query | sortByLabel "health" }}
+            Its health is {{ .Labels.health }}.{{ end }}
           runbook_url: docs/operations/runbook.md#lockstepmirrorstalled
 
       # The second term covers a counter that is above 0 at its first scrape. A change of a target's labels also
@@ -204,7 +215,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The source of {{ $labels.topic }} on link {{ $labels.link }} deleted records before they were mirrored.
+          summary: The source of {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} deleted records before they were mirrored.
           runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
 
       - alert: LockstepRecordsDeletedEarly
@@ -212,7 +223,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} has deleted records that its source still has.
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} has deleted records that its source still has.
           runbook_url: docs/operations/runbook.md#locksteprecordsdeletedearly
 
       # Leave out topics with gap.fill=cleaner that get transactions all the time.
@@ -222,7 +233,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Consumers of {{ $labels.topic }} on link {{ $labels.link }} can still read fillers.
+          summary: Consumers of {{ $labels.topic }} on link {{ $labels.link }} to {{ $labels.cluster }} can still read fillers.
           runbook_url: docs/operations/runbook.md#lockstepfillersnotcleaned
 
       - alert: LockstepTombstonesMissed
@@ -251,7 +262,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The task {{ $labels.task }} of link {{ $labels.link }} has errors.
+          summary: >-
+            The task {{ $labels.task }} of link {{ $labels.link }} to {{ $labels.cluster }} has errors.
+            {{- range printf "group by (code) (lockstep_link_problem{job=%q,link=%q,cluster=%q,task=%q,cause=''})" $labels.job $labels.link $labels.cluster $labels.task | query | sortByLabel "code" }}
+            A cause is {{ .Labels.code }}.{{ end }}
           runbook_url: docs/operations/runbook.md#lockstepsyncerrors
 
       - alert: LockstepOffsetCommitsFailing

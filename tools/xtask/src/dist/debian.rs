@@ -11,7 +11,7 @@ use super::{BINARY, MAN_PAGES, NOTICES, TemporaryDirectory, copy, files_in, writ
 use crate::exec;
 
 /// Each entry has a file's path in the archive, and its path on the system.
-pub(super) const PLACES: [(&str, &str); 16] = [
+pub(super) const PLACES: [(&str, &str); 17] = [
     (BINARY, "usr/bin/lockstep"),
     ("CHANGELOG.md", "usr/share/doc/lockstep/CHANGELOG.md"),
     (NOTICES, "usr/share/doc/lockstep/copyright"),
@@ -22,6 +22,7 @@ pub(super) const PLACES: [(&str, &str); 16] = [
     ("deploy/flink/ChooseCheckpoint.java", "usr/share/lockstep/flink/ChooseCheckpoint.java"),
     ("deploy/monitoring/alerts.yaml", "usr/share/lockstep/alerts.yaml"),
     ("deploy/monitoring/dashboard.json", "usr/share/lockstep/dashboard.json"),
+    ("deploy/monitoring/recovery-point.yaml", "usr/share/lockstep/recovery-point.yaml"),
     ("deploy/systemd/lockstep-relay.env", "etc/lockstep/lockstep-relay.env"),
     ("deploy/systemd/lockstep-relay.service", "usr/lib/systemd/system/lockstep-relay.service"),
     ("deploy/systemd/lockstep.env", "etc/lockstep/lockstep.env"),

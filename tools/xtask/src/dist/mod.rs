@@ -25,13 +25,14 @@ const MAN_PAGES: &str = "man/man1";
 const COMPLETIONS: [(&str, &str); 3] =
     [("bash", "lockstep.bash"), ("fish", "lockstep.fish"), ("zsh", "_lockstep")];
 /// The archive copies these files from the same paths in the repository.
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "CHANGELOG.md",
     "LICENSE",
     "deploy/flink/CheckpointReceipts.java",
     "deploy/flink/ChooseCheckpoint.java",
     "deploy/monitoring/alerts.yaml",
     "deploy/monitoring/dashboard.json",
+    "deploy/monitoring/recovery-point.yaml",
     "deploy/systemd/lockstep-relay.env",
     "deploy/systemd/lockstep-relay.service",
     "deploy/systemd/lockstep.env",

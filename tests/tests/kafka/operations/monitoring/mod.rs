@@ -33,7 +33,7 @@ acl.filters={"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType"
 fn every_alert_has_a_unit_test_and_a_runbook_section() -> Result<()> {
     let folder = queries::folder();
     promtool(&folder, &["check", "rules", "alerts.yaml"])?;
-    promtool(&folder, &["test", "rules", "alerts.test.yaml"])?;
+    promtool(&folder, &["test", "rules", "alerts.test.yaml", "recovery-point.test.yaml"])?;
     let rules = fs::read_to_string(folder.join("alerts.yaml"))?;
     let unit_tests = fs::read_to_string(folder.join("alerts.test.yaml"))?;
     let runbook = fs::read_to_string(workspace_root().join("docs/operations/runbook.md"))?;
