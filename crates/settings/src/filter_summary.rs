@@ -4,12 +4,13 @@ use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text::{counted, list};
 
 use crate::acl_filters::{self, AclFilters};
-use crate::filters::{Filter, FilterType, Filters};
+use crate::filters::{Filter, FilterType, Filters, check_lengths};
 use crate::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, SCHEMA_SUBJECT_FILTERS};
 use crate::tool_topics;
 
 /// Returns `None` unless the config holds valid filters.
 pub fn of(key: &str, json: &str) -> Option<String> {
+    check_lengths(json).ok()?;
     if key == AUTO_CREATE_FILTERS.name {
         Some(of_names("topics", Filters::parse_topics(json).ok()?))
     } else if key == OFFSET_GROUP_FILTERS.name {
@@ -45,6 +46,7 @@ fn entries(key: &str, json: &str) -> Option<Vec<Entry>> {
         let filters = AclFilters::parse(json).ok()?;
         return Some(filters.shown().map(|filter| (FilterType::Include, filter)).collect());
     }
+    check_lengths(json).ok()?;
     let Filters(mut filters) = Filters::of_key(key, json)?;
     let excludes_tools = remove_tools(&mut filters);
     let mut entries = Vec::from_iter(filters.iter().map(|filter| (filter.filter_type, filter.shown())));

@@ -73,7 +73,10 @@ pub(crate) enum FilterType {
 }
 
 /// Refuses an expression that is too long, before anything compiles it. A stored one stays valid.
-pub(crate) fn check_lengths(json: &str) -> Result<(), String> {
+///
+/// # Errors
+/// Names the filter and the limit.
+pub fn check_lengths(json: &str) -> Result<(), String> {
     let lists: std::collections::BTreeMap<String, Vec<Filter>> =
         serde_json::from_str(json).unwrap_or_default();
     let mut filters = lists.values().flatten().zip(1usize..);

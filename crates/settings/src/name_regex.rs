@@ -1,13 +1,21 @@
 //! The regular expression of a REGEX filter.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The maximum compiled size of one expression. Each round of a sync compiles its filters again.
+/// The maximum compiled size of one expression.
 const COMPILED_BYTES_MAX: usize = 128 * 1024;
+/// The number of expressions in [`COMPILED`], which is emptied when it is full.
+const COMPILED_MAX: usize = 128;
+
+/// Each round of a sync parses its filters again, and would otherwise also build their automata again.
+static COMPILED: Mutex<BTreeMap<String, NameRegex>> = Mutex::new(BTreeMap::new());
 
 /// A regular expression that must match a whole name. As in Java, `\w`, `\d` and `(?i)` know only ASCII.
 #[derive(Clone, Debug)]
-pub struct NameRegex(Regex);
+pub struct NameRegex(Arc<Regex>);
 
 impl PartialEq for NameRegex {
     fn eq(&self, other: &Self) -> bool {
@@ -23,6 +31,20 @@ impl NameRegex {
     /// # Errors
     /// Returns one line that says why the pattern is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
+        let known = || COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(regex) = known().get(pattern) {
+            return Ok(regex.clone());
+        }
+        let regex = Self::compile(pattern)?;
+        let mut known = known();
+        if known.len() >= COMPILED_MAX {
+            known.clear();
+        }
+        known.insert(pattern.to_owned(), regex.clone());
+        Ok(regex)
+    }
+
+    fn compile(pattern: &str) -> Result<Self, String> {
         let compile = |pattern: &str| {
             let mut builder = RegexBuilder::new(pattern);
             builder.unicode(false).dot_matches_new_line(true);
@@ -36,7 +58,7 @@ impl NameRegex {
         };
         // A pattern such as `a)|(b` would be valid inside the group, and would escape the anchors.
         compile(pattern)?;
-        compile(&format!(r"\A(?:{pattern})\z")).map(Self)
+        compile(&format!(r"\A(?:{pattern})\z")).map(|regex| Self(Arc::new(regex)))
     }
 
     pub fn matches(&self, name: &str) -> bool {

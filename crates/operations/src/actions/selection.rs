@@ -91,7 +91,9 @@ pub fn forget_deletions(catalog: &Catalog, link: &Link, altered: &Link) -> Optio
 /// Names the running mirrors whose topics the changes newly exclude.
 fn still_mirrored(link: &Link, changes: &[ConfigChange]) -> Option<String> {
     let change = changes.iter().find(|change| change.name == AUTO_CREATE_FILTERS.name)?;
-    let filters = Filters::parse_topics(change.value.as_deref()?).ok()?;
+    // The value has not been validated yet.
+    let json = change.value.as_deref().filter(|json| settings::filters::check_lengths(json).is_ok())?;
+    let filters = Filters::parse_topics(json).ok()?;
     let before = filters_of(link).unwrap_or_default();
     let running = link.mirrors.values().filter(|mirror| mirror.stop.is_none());
     let topics = running.map(|mirror| &mirror.source_topic);

@@ -153,6 +153,12 @@ pub fn removed_exclusions(
 ) -> Vec<String> {
     let mut removed = Vec::new();
     for (key, noun) in [(AUTO_CREATE_FILTERS, "topics"), (OFFSET_GROUP_FILTERS, "groups")] {
+        // The node refuses such filters.
+        if key.configured(after).is_some_and(|json| {
+            key.configured(before) != Some(json) && crate::filters::check_lengths(json).is_err()
+        }) {
+            continue;
+        }
         let [Filters(old), Filters(new)] = [before, after].map(|configs| {
             let json = key.configured(configs).or(catalog::defaults::of(key.name));
             json.and_then(|json| Filters::of_key(key.name, json)).unwrap_or_default()
