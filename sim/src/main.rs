@@ -150,7 +150,7 @@ enum Command {
     Waves(Runs),
     /// Recover a link from a fleet that is not dead, each run in its own process
     TwoFleets(Runs),
-    /// Clone, restore, stall or slow one machine of a fleet, each run in its own process
+    /// Clone, restore, stall or slow one machine of a fleet, or clone a whole fleet, each run in its own process
     Machines(Runs),
     /// Run an application over a link with ordered offsets, each run in its own process
     Ordered(Runs),

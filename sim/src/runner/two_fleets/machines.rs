@@ -1,4 +1,5 @@
-//! The runs in which one machine of a fleet is cloned, set back, stuck or distant. The fleet must mirror on and fail over.
+//! The runs in which one machine of a fleet is cloned, set back, stuck or distant, or in which the whole fleet is cloned.
+//! The fleet must mirror on and fail over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,8 @@ const LINE_DELAY: Duration = Duration::from_millis(150);
 const BULK_ACLS: u64 = 3_000;
 /// The watchdog needs ten seconds, and the transfer of the leadership a few more.
 const STEP_DOWN_LIMIT: Duration = Duration::from_secs(20);
+/// The clone of a fleet may go on for ten seconds after the link's next change, and the record trails that by a second.
+const CLONE_LIMIT: Duration = Duration::from_secs(12);
 
 /// Something that only the world can do.
 pub enum Order {
@@ -41,6 +44,10 @@ enum Case {
 }
 
 const CASES: [Case; 4] = [Case::Cloned, Case::Restored, Case::Stuck, Case::Distant];
+
+pub fn clones_fleet(run: u64) -> bool {
+    run.is_multiple_of(7)
+}
 
 fn leads(host: &NodeHost) -> bool {
     host.view().is_some_and(|view| view.raft_status().is_leader)
@@ -61,6 +68,11 @@ impl Script {
         let load = tokio::spawn(self.clusters.clone().change_source(*rng.pick(&[0, OLD_RECORDS_MS])));
         let link = self.start_link().await?;
         pause(&mut rng).await;
+        if clones_fleet(self.run) {
+            self.clone_fleet(&link, &mut rng).await?;
+            load.abort();
+            return self.check_copy();
+        }
         let leader =
             wait_for("a Raft leader", LIMIT, || self.old.iter().position(|host| leads(host))).await?;
         let chosen = match case {
@@ -121,6 +133,43 @@ impl Script {
         });
         self.order(Order::Kill(exited.await?.clone()));
         Ok(())
+    }
+
+    /// Runs a fleet of one node beside its clone, and fails over on one of the two.
+    async fn clone_fleet(&self, link: &Link, rng: &mut SeededRng) -> Result<()> {
+        let snapshot = self.old[0].disk.snapshot();
+        pause(rng).await;
+        self.order(Order::StartFrom(self.new.clone(), snapshot));
+        wait_for("the clone", LIMIT, || link_of(&self.new)).await?;
+        pause(rng).await;
+        self.catch_up().await.context("LV-1 is violated")?;
+        let mut fleets = [&self.old[0], &self.new];
+        fleets.rotate_left(rng.between(0..=1) as usize);
+        // The later change of the link decides which of the two keeps it.
+        if fail_over(fleets[0], link).await.is_err() {
+            fleets.reverse();
+            fail_over(fleets[0], link).await.context("LV-4 is violated")?;
+        }
+        let stopped = self.mirrored();
+        sleep(CLONE_LIMIT).await;
+        let production = self.production();
+        sleep(LIMIT).await;
+        anyhow::ensure!(self.mirrored() == stopped, "CT-3 is violated: the mirror has grown since its stop");
+        anyhow::ensure!(
+            self.production() == production,
+            "OW-2 is violated: the clone has changed {production}"
+        );
+        anyhow::ensure!(link_of(fleets[1]).is_some_and(|link| link.is_taken()), "the clone keeps the link");
+        Ok(())
+    }
+
+    /// Describes what the syncs write at the destination.
+    fn production(&self) -> String {
+        self.clusters.destination.cluster.with(|state| {
+            let configs = state.topic(TOPIC).map(|topic| topic.configs.get("max.message.bytes").to_owned());
+            let offset = state.groups.get("app").and_then(|group| Some(group.offsets.get(TOPIC, 0)?.offset));
+            format!("{configs:?}, {offset:?} and {:?} ACLs", state.acls.as_ref().map(|acls| acls.len()))
+        })
     }
 
     async fn narrow_line(&self, distant: &NodeHost, leader: &NodeHost, rng: &mut SeededRng) -> Result<()> {

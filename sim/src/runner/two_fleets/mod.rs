@@ -70,9 +70,12 @@ impl TwoFleets {
                 sim.host(*host, move || cluster.clone().serve(broker));
             }
         }
-        let old = start_fleet(&mut sim, &options, &time, &HOSTS[..OLD_NODES]);
+        let run = seed - SEEDS.start;
+        // The clone of a larger fleet would need a network of its own for its peers.
+        let old_nodes = if run >= RUNS_PER_MODE && machines::clones_fleet(run) { 1 } else { OLD_NODES };
+        let old = start_fleet(&mut sim, &options, &time, &HOSTS[..old_nodes]);
         let new = start_fleet(&mut sim, &options, &time, &HOSTS[OLD_NODES..=OLD_NODES]).remove(0);
-        let script = Script { run: seed - SEEDS.start, clusters, old, new, orders: Arc::default() };
+        let script = Script { run, clusters, old, new, orders: Arc::default() };
         let played = script.clone();
         sim.client(OPERATOR_HOST, async move {
             let result =
