@@ -297,7 +297,8 @@ fn check_rows(node: &Node, topic: &str, failed: i32, first_foreign: i64) -> Resu
     Ok(())
 }
 
-/// Checks that the logs match up to the foreign records, and that only the batches that were in flight follow them.
+/// Checks that the logs match up to the foreign records, and that only the batches that were in flight follow them. There
+/// are none if the poll of an idle mirror has found the foreign records before the source's producer started.
 fn check_partition(
     east: &KafkaCluster,
     west: &KafkaCluster,
@@ -324,7 +325,6 @@ fn check_partition(
     let foreign_records: i64 = others.iter().map(|batch| i64::from(batch.record_count)).sum();
     ensure!(foreign_records == i64::from(FOREIGN_RECORDS), "foreign batches {:?}", offsets(&others));
     eprintln!("foreign {foreign:?}; ours behind: {:?}", offsets(&ours_after));
-    ensure!(!ours_after.is_empty(), "nothing of ours behind: then how was it noticed?");
     ensure!(ours_after.len() <= MIRRORED_AFTER_MAX, "{} batches of ours behind", ours_after.len());
     Ok(())
 }
