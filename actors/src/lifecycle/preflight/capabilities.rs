@@ -1,10 +1,12 @@
 //! Refuses a mirror that its clusters cannot make exact, and names the capability that is missing.
 
+use std::ops::Range;
+
 use catalog::{Capabilities, Capability, Catalog, Link};
-use data_path::clusters::capabilities;
+use data_path::clusters::{capabilities, gap_sample};
 use data_path::config::link::GapFill;
 use data_path::config::topic;
-use kafka::Client;
+use kafka::{Client, TopicMetadata};
 
 use super::{MirrorPlan, PreflightError, unreachable};
 
@@ -122,7 +124,7 @@ impl<'a> Destination<'a> {
     pub fn check_restore(&self, has_prefix: bool) -> Result<(), PreflightError> {
         self.require(&[Capability::DeleteTopics], "")?;
         if has_prefix {
-            self.require(&[Capability::DeleteRecords], "The new source does not start at offset 0.")?;
+            self.require(&[Capability::DeleteRecords], "The topic to copy does not start at offset 0.")?;
         }
         Ok(())
     }
@@ -133,10 +135,27 @@ impl<'a> Destination<'a> {
             && self.capabilities.marker_obstacle().is_some()
     }
 
-    /// Refuses a failback or a revert whose new source has gaps. `link` is the one that the operator has named.
+    /// Samples the offsets `to_copy` of a topic in the cluster `at`, and refuses the topic if they have gaps.
+    pub async fn sample_gaps(
+        &self,
+        (client, at): (&Client, &str),
+        (name, topic): (&str, &TopicMetadata),
+        to_copy: Vec<Range<i64>>,
+        link: &Link,
+    ) -> Result<(), PreflightError> {
+        let sample = gap_sample::complete_estimate(client, name, topic, to_copy, 1).await;
+        match sample.map_err(|error| unreachable(&format!("cluster '{at}'"), &error))? {
+            Some(found) if found.gaps > 0 => {
+                self.refuse_gaps(&format!("has about {} gaps", found.gaps), link)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a failback, a revert or a rescue that would stop at a gap. `link` is the one that the operator has named.
     pub fn refuse_gaps(&self, gaps: &str, link: &Link) -> Result<(), PreflightError> {
         let context = format!(
-            "The new source {gaps}. To fill gaps with empty records that consumers see, run 'lockstep link update {} \
+            "The topic to copy {gaps}. To fill gaps with empty records that consumers see, run 'lockstep link update {} \
              --cluster {} --config gap.fill=record', and repeat the command. A reverse link that exists \
              already needs the key itself.",
             link.name, link.destination

@@ -1,22 +1,25 @@
 //! Reads both topics of each mirror that a rescue may concern, and plans the topic that replaces the source's (ADR 38).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use api_model::DivergentPartition;
 use catalog::command::NewMirror;
 use catalog::rescue::TopicRescue;
 use catalog::topic_checks::TopicLayout;
-use catalog::{Link, MirrorStatus, MirrorTopic, TopicId};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
-use data_path::clusters::temporary_cleanup_policy;
+use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::fill_rates::FillWork;
+use data_path::config::link::GapFill;
 use data_path::config::topic::{self, Values, cleaning, delay, durability, overrides};
 use kafka::api::topics::{self, ConfigValue};
 use kafka::{Client, ErrorCode};
 
+use super::capabilities::Destination;
 use super::failback::draft::own_configs;
-use super::{MirrorPlan, MirrorRequest, topic_configs};
+use super::{MirrorPlan, MirrorRequest, PreflightError, topic_configs, unreachable};
 use crate::lifecycle::start_offset::SourceLog;
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 
@@ -128,6 +131,36 @@ pub struct TopicPlan {
     pub fill: FillWork,
     /// The topic's cleanup policy, if the source has had another one within the delay.
     pub chosen_policy: Option<String>,
+    /// The standby's offsets in each partition.
+    to_copy: Vec<Range<i64>>,
+}
+
+impl TopicPlan {
+    /// Checks that the source can take the whole copy, because a rescue first deletes the source's topic.
+    ///
+    /// # Errors
+    /// Names the capability that the source lacks.
+    pub async fn check_source(
+        &self,
+        standby: &Client,
+        catalog: &Catalog,
+        (link, back): (&Link, &Link),
+    ) -> Result<(), PreflightError> {
+        let capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
+        let source = Destination { name: &back.destination, capabilities };
+        source.check_restore(self.to_copy.iter().any(|log| log.start > 0))?;
+        if !source.cannot_fill(GapFill::from_configs(&back.configs)) {
+            return Ok(());
+        }
+        let NewMirror { source_topic: name, configs, .. } = &self.command.mirror;
+        // A sample can miss the gaps of compaction.
+        if topic::is_compacted(configs) {
+            return source.refuse_gaps("is compacted", link);
+        }
+        let found = partition_leaders::topic(standby, name).await;
+        let found = found.map_err(|error| unreachable(&format!("cluster '{}'", link.destination), &error))?;
+        source.sample_gaps((standby, &link.destination), (name, &found), self.to_copy.clone(), link).await
+    }
 }
 
 impl TopicReading<'_> {
@@ -275,6 +308,7 @@ impl TopicReading<'_> {
             command: TopicRescue { mirror: new, producer: mirror.producer, topic_id, ends },
             fill: estimate.prefix_work(),
             chosen_policy,
+            to_copy: standby.starts.iter().zip(&standby.ends).map(|(&start, &end)| start..end).collect(),
         })
     }
 }

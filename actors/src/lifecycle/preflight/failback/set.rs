@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::failback::FailbackMode;
 use catalog::{Capability, MirrorTopic, TopicId};
-use data_path::clusters::{gap_sample, partition_leaders};
+use data_path::clusters::partition_leaders;
 use data_path::config::link::GapFill;
 use data_path::config::topic;
 use futures_util::future::BoxFuture;
@@ -276,15 +276,8 @@ impl FailbackSet<'_> {
         let to_copy =
             logs.map(|(index, log)| log.start_offset.max(kept(index))..log.high_watermark).collect();
         let _permit = samples.acquire().await;
-        let sample =
-            gap_sample::complete_estimate(&self.clients.source, &stopped.name, &topic.new.topic, to_copy, 1);
-        let cluster = format!("cluster '{}'", link.destination);
-        match sample.await.map_err(|error| crate::lifecycle::preflight::unreachable(&cluster, &error))? {
-            Some(found) if found.gaps > 0 => {
-                destination.refuse_gaps(&format!("has about {} gaps", found.gaps), named)
-            }
-            _ => Ok(()),
-        }
+        let holder = (&self.clients.source, &*link.destination);
+        destination.sample_gaps(holder, (&stopped.name, &topic.new.topic), to_copy, named).await
     }
 
     async fn validate_reversal(&self, topic: &Draft<'_>) -> Result<(), PreflightError> {

@@ -329,7 +329,15 @@ impl Planner<'_> {
         let mut check = NeedsCheck::new(self.api, &catalog, &link);
         check.add(&back, vec![work]).await;
         check.add_policies(&back, &restored).await;
-        for (topic, why) in check.verdict.refusals() {
+        let standby = self.api.clients.destination(&catalog, &link).map_err(PreflightError::from)?;
+        let mut refusals = BTreeMap::new();
+        for (name, topic) in &plan.topics {
+            let checked = Box::pin(topic.plan.check_source(&standby, &catalog, (&link, &back))).await;
+            refusals.extend(checked.err().map(|error| (name.to_string(), error.to_string())));
+        }
+        refusals.extend(check.verdict.refusals().map(|(topic, why)| (topic.to_owned(), why)));
+        for (topic, why) in refusals {
+            let topic = topic.as_str();
             plan.topics.remove(topic);
             plan.positions.offsets.retain(|key, _| *key.topic != *topic);
             plan.refused.insert(topic.into(), why.into());

@@ -369,3 +369,29 @@ async fn a_cancellation_is_not_reported_while_the_topic_stays_closed() {
     assert_ne!(denies(standby.east()), []);
     assert_mentions(&reply.body["message"], "may still refuse writes");
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_topic_is_deleted_for_a_rescue_that_would_stop_at_a_gap() {
+    let standby = Standby::start(true).await;
+    standby.east().write_fence(TOPIC, 77);
+    (0..PARTITIONS).for_each(|partition| standby.east().write_until(TOPIC, partition, RECORDS + 3));
+    sleep(NOTICED_WITHIN).await;
+    standby.make(Mistake::DeleteRecords).await;
+    sleep(NOTICED_WITHIN).await;
+    let mut capabilities = standby.catalog().capabilities_of(&standby.link().source_cluster_id).clone();
+    let absent = catalog::capabilities::Support::NotOffered("absent".into());
+    capabilities.support.insert(catalog::Capability::Markers, absent);
+    let action = catalog::Action::RecordCapabilities {
+        cluster_id: standby.link().source_cluster_id.clone(),
+        capabilities,
+    };
+    standby.east().set_profile(broker::Profile::default().without(&[broker::ApiKey::WriteTxnMarkers]));
+    standby.api.consensus.submit(action).await.expect("recorded");
+
+    let id = standby.east().topic_id(TOPIC);
+    assert_mentions(&standby.post(RESCUE, of_topic()).await.body, "gap.fill=record");
+    assert_eq!(standby.east().topic_id(TOPIC), id);
+    standby.set_config("gap.fill", "record").await;
+    standby.rescue(of_topic()).await;
+    assert_eq!(log(standby.east(), 0), Some(0..RECORDS + 3));
+}
