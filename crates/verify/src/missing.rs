@@ -31,7 +31,7 @@ impl Cause {
     /// Returns a clause that can follow "because".
     pub fn clause(self) -> &'static str {
         match self {
-            Self::ChosenStart => "the mirror was created with a later start",
+            Self::ChosenStart => "the mirror was created or repaired with a later start",
             Self::Retention => "the mirror's own retention has deleted them",
             Self::Lag => "the running mirror has not copied them yet",
             Self::Deleted => "the mirror's log starts later than its chosen start and its retention explain",

@@ -357,6 +357,8 @@ fn unknown_keys_error(
     };
     let unknown = |(side, configs): (&str, &Configs)| {
         let keys = include.iter().filter(|key| !configs.contains_key(*key) && !is_dispensable(key));
+        // A destination without size limits only keeps more.
+        let keys = keys.filter(|key| (side, key.as_str()) != ("destination", "retention.bytes"));
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         (!keys.is_empty()).then(|| format!("the {side}'s brokers know no topic config {}", keys.join(", ")))
     };

@@ -106,7 +106,11 @@ impl Verdict {
                 }
                 Requirement::Capabilities(needed) => capabilities
                     .first_lacking(needed)
-                    .and_then(|lacking| capabilities.explain(&format!("cluster '{name}'"), lacking)),
+                    .and_then(|lacking| capabilities.explain(&format!("cluster '{name}'"), lacking))
+                    .map(|why| match need.rule.required_by {
+                        [super::Step::WriteBlock] => format!("{why}, and Lockstep cannot {purpose}"),
+                        _ => why,
+                    }),
                 Requirement::TopicDeletion => self.check_deletion(answers, purpose),
                 Requirement::TopicPolicy => None,
             };

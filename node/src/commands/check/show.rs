@@ -172,7 +172,7 @@ fn capabilities(cluster: &SurveyedCluster) -> String {
     let likeness = if cluster.looks_like_apache_kafka { "looks" } else { "does not look" };
     let trial = if cluster.is_tried { ", was tried" } else { "" };
     let offer = match missing.is_empty() {
-        true => "offers every capability".to_owned(),
+        true => "is known to lack no capability".to_owned(),
         false => format!("lacks {}", missing.join(", ")),
     };
     format!("it {likeness} like Apache Kafka{trial}, and {offer}")

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::search;
 use crate::config::topic::left_out::{LeftOut, Reason, Reasons, assess_left_out};
-use crate::config::topic::{Changes, Values, left_out, retention, same, values};
+use crate::config::topic::{BOUND_BEFORE_3_6, Changes, Values, left_out, retention, same, values};
 
 /// The time limit for a change to become visible. Brokers learn of a change after the controller has
 /// responded, usually within milliseconds.
@@ -105,16 +105,40 @@ async fn send_the_rest(
     send(destination, topic, altered.accepted(), gate).await
 }
 
+/// Some services report the two timestamp bounds, and let a client set only the single bound from which both follow.
 async fn send(
     destination: &Client,
     topic: &str,
-    changes: Changes,
+    mut changes: Changes,
+    gate: Option<&Gate>,
+) -> Result<(), TopicAdminError> {
+    let refuses_bound = |sent: &Result<(), TopicAdminError>| {
+        matches!(sent, Err(TopicAdminError::Refused { code: left_out::INVALID_CONFIG, message })
+            if message.contains("message.timestamp."))
+    };
+    let sent = send_once(destination, topic, &changes, gate).await;
+    let (single, widest) = BOUND_BEFORE_3_6;
+    let widens = |key: &String, value: &mut Option<String>| {
+        key != single && key.starts_with("message.timestamp.") && value.as_deref() == Some(widest)
+    };
+    if !refuses_bound(&sent) || changes.extract_if(.., widens).count() == 0 {
+        return sent;
+    }
+    changes.insert(single.to_owned(), Some(widest.to_owned()));
+    let again = Box::pin(send_once(destination, topic, &changes, gate)).await;
+    if refuses_bound(&again) { sent } else { again }
+}
+
+async fn send_once(
+    destination: &Client,
+    topic: &str,
+    changes: &Changes,
     gate: Option<&Gate>,
 ) -> Result<(), TopicAdminError> {
     let sent = match gate {
         _ if changes.is_empty() => Ok(()),
-        Some(gate) => topics::alter_topic_configs(destination, topic, &changes, Some(gate.clone())).await,
-        None => topics::validate_topic_configs(destination, topic, &changes).await,
+        Some(gate) => topics::alter_topic_configs(destination, topic, changes, Some(gate.clone())).await,
+        None => topics::validate_topic_configs(destination, topic, changes).await,
     };
     match sent {
         Err(TopicAdminError::Failed(Error::Unsupported { .. })) => Err(TopicAdminError::Refused {

@@ -13,6 +13,7 @@ mod problems;
 mod relays;
 mod revocations;
 mod schemas;
+mod services;
 mod syncs;
 
 use std::cmp::Reverse;
@@ -103,6 +104,7 @@ pub fn planned_link(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         findings.push(access::beyond_grants(cluster));
     }
     findings.push(clusters::link_capabilities(scope, facts));
+    findings.push(services::limits(facts));
     findings.push(network::socket_buffers(&facts.source));
     // Without its grants, a link cannot read what these checks need.
     if !facts.source.lacks_essentials() && !facts.destination.lacks_essentials() {

@@ -1,4 +1,4 @@
-//! Runs links on the imitations of Apache Ranger and AutoMQ.
+//! Runs links on the imitations of Apache Ranger, AutoMQ and the services whose ACLs do not work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use kafka::api::acls::Operation::{self, All, ClusterAction, Describe, DescribeCo
 use kafka::api::acls::Permission;
 use kafka::api::acls::ResourceType::{Group, Topic, TransactionalId};
 use kafka::authorizer::Resource;
-use kafka_protocol::messages::DescribeAclsRequest;
+use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::clusters::{RECORDS, TestCluster};
-use super::refused_deletions::{OPERATION, complete};
+use super::mistakes::enforce_acls;
+use super::refused_deletions::{OPERATION, assert_mentions, complete};
 use super::selection::create_all;
 use super::{CLUSTERS, LINKS, TestNode};
 
@@ -166,4 +167,42 @@ async fn a_link_reverses_to_automq_after_its_trial() {
     complete(&node, OPERATION, "promote", json!({"reverse": true})).await;
     node.west().write_until(TOPIC, 0, 20);
     wait_for_end(&node, node.east(), 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_finds_acls_that_cannot_be_created_or_have_no_effect() {
+    for (profile, cause) in [("aiven", "the creation of an ACL failed"), ("msk-iam", "did not stop a write")]
+    {
+        let node = with_profile(profile).await;
+        enforce_acls(node.west());
+        let found = after_trial(&node, "west", Capability::Acls).await;
+        assert!(matches!(&found, Support::FailedTrial(why) if why.contains(cause)), "{profile}: {found:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_does_not_blame_a_broker_that_is_slow_to_apply_an_acl() {
+    let node = with_profile("msk-express").await;
+    enforce_acls(node.west());
+    assert_eq!(after_trial(&node, "west", Capability::Acls).await, Support::Confirmed);
+    node.west().interceptors().add(|_: &Caller, _: &CreateAclsRequest| {
+        use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+        Fault::Answer(CreateAclsResponse::default().with_results(vec![AclCreationResult::default()]))
+    });
+    assert_eq!(after_trial(&node, "west", Capability::Acls).await, Support::Offered);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_ends_where_acls_can_only_be_listed() {
+    let node = with_profile("aiven").await;
+    [node.east(), node.west()].into_iter().for_each(enforce_acls);
+    node.west().with(|state| state.acls.get_or_insert_default().retain(|acl| acl.principal == PRINCIPAL));
+    node.east().add_topic("orders");
+    create_all(&node, "east-west", &[]).await;
+    node.start_data_plane().await;
+    let end = || node.west().with(|state| Some(state.partition("orders", 0)?.log.end()));
+    node.wait_for(LINKS, |_| end() == Some(RECORDS)).await;
+    node.post(&format!("{OPERATION}:failover"), json!({})).await;
+    let ended = node.wait_for(OPERATION, |row| row["operation"]["state"] != "RUNNING").await;
+    assert_mentions(&ended["outcomes"], "the mirror has stopped, but the topic lacks ACLs");
 }

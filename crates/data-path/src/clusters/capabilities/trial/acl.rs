@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::capabilities::Support;
-use kafka::api::acls::{self, Acl, AclResults, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{self, Acl, AclQuery, AclResults, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::inquiry::{self, Usage};
 use kafka::record::filler;
 use kafka::{Client, Error, ErrorCode};
@@ -16,11 +16,11 @@ use crate::clusters::capabilities::scratch_topic::ScratchLog;
 
 /// The limit of each request, and the time that a broker gets to apply the ACL.
 const STEP_LIMIT: Duration = Duration::from_secs(3);
-/// The creation, the wait, the question about super users, and the deletion.
-pub(super) const TIME_MAX: Duration = STEP_LIMIT.saturating_mul(4);
+/// The creation, the two waits, the question about super users, and the deletion.
+pub(super) const TIME_MAX: Duration = STEP_LIMIT.saturating_mul(5);
 
-/// Denies everybody WRITE on the scratch topic for a moment. A missing grant, a missing authorizer and a super user prove
-/// nothing, so they leave the capability as it is offered.
+/// Denies everybody WRITE on the scratch topic for a moment. A missing grant, a missing authorizer, a slow broker and a
+/// super user prove nothing, so they leave the capability as it is offered.
 pub(super) async fn run(client: &Client, log: &ScratchLog, now_ms: i64) -> Support {
     let deny = [Acl {
         resource_type: ResourceType::Topic,
@@ -64,6 +64,17 @@ fn of_refusal(change: &str, code: ErrorCode) -> Support {
 }
 
 async fn effect(client: &Client, log: &ScratchLog, deny: &[Acl], now_ms: i64) -> Support {
+    // The partition's leader has applied the ACL once it lists it.
+    let query = AclQuery { covering: Some(log.partition.topic.clone()), ..AclQuery::default() };
+    let arrival = async {
+        while !acls::describe_matching(&log.connection, &query)
+            .await
+            .is_ok_and(|listed| listed.acls.contains(&deny[0]))
+        {
+            sleep(RETRY_WAIT).await;
+        }
+    };
+    let is_listed = timeout(STEP_LIMIT, arrival).await.is_ok();
     let batch = filler::gap_filler_batch(0, 1, now_ms, true).rewrite_header(-1, -1, -1);
     let refusal = async {
         while log.append(&batch).await.err().and_then(|error| error.code())
@@ -77,7 +88,7 @@ async fn effect(client: &Client, log: &ScratchLog, deny: &[Acl], now_ms: i64) ->
     }
     let acls = BTreeSet::from_iter(deny.iter().cloned());
     match timeout(STEP_LIMIT, inquiry::rules(client, &acls, Usage::Reading)).await {
-        Ok(Ok(rules)) if rules.is_super_user == Some(false) => {
+        Ok(Ok(rules)) if is_listed && rules.is_super_user == Some(false) => {
             Support::FailedTrial("a DENY for everybody was stored, and did not stop a write".into())
         }
         _ => Support::Offered,
