@@ -49,6 +49,13 @@ pub struct EventRow {
     /// For `REQUEST_REFUSED`, the number of attempts that the event stands for.
     #[schema(required = true)]
     pub attempts: Option<u64>,
+    /// For `LINK_OPERATION_ENDED`, the time from the request to the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<i64>,
+    /// For `LINK_OPERATION_ENDED`, the source's offsets that a failover or a promotion has not copied, or the most that a
+    /// failback or a revert has deleted. It is absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_offsets: Option<i64>,
 }
 
 /// An error that occurred during a mirror topic's status transition.

@@ -255,6 +255,10 @@ pub struct LinkRow {
     /// The latest failover, promotion or failback of the whole link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationSummary>,
+    /// The end of the last failover or promotion, such as a drill. It stays after a revert or the way home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub last_switch: Option<Box<EventRow>>,
     /// True if an operation on the whole link has ended auto-create, whatever the link's configs say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub auto_create_ended: bool,

@@ -210,6 +210,8 @@ open_enums! {
         GroupJumped = "GROUP_JUMPED",
         RecordsReplayed = "RECORDS_REPLAYED",
         LinkOperationRequested = "LINK_OPERATION_REQUESTED",
+        LinkOperationEnded = "LINK_OPERATION_ENDED",
+        ProtectionChanged = "PROTECTION_CHANGED",
         JoinTokenCreated = "JOIN_TOKEN_CREATED",
         AuthorityAdded = "AUTHORITY_ADDED",
         AuthorityRemoved = "AUTHORITY_REMOVED",

@@ -39,10 +39,10 @@ pub use model::{
 pub use model::{
     abandoned, access, acls, adoption, audit, capabilities, cuts, defaults, delay, deleted_topics, events,
     failback, fill, fillers, fleet, following, guests, hiding, history_skip, homes, latest, link_operation,
-    manager, ordering, own_readers, ownership, persistent, positions, preparation, read_only, relays,
-    replaced_configs, rescue, restored_offsets, revocations, risks, schema_scope, schemas, secret_keys,
-    share_groups, single_replica, stop, stop_offsets, topic_checks, transactions, unfinished, upgrade,
-    whereabouts, write_blocks, writers,
+    manager, milestones, ordering, own_readers, ownership, persistent, positions, preparation, read_only,
+    relays, replaced_configs, rescue, restored_offsets, revocations, risks, schema_scope, schemas,
+    secret_keys, share_groups, single_replica, stop, stop_offsets, topic_checks, transactions, unfinished,
+    upgrade, whereabouts, write_blocks, writers,
 };
 pub use persistent::{PersistentMap, PersistentSet};
 pub use placement::voters;

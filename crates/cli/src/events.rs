@@ -15,6 +15,7 @@ Examples:
   lockstep events
   lockstep events --link east-west --topic orders
   lockstep events --key alice
+  lockstep events --kind LINK_OPERATION_ENDED --since 365d
   lockstep events --node node-2 --last 10 -o json";
 
 #[derive(Debug, Args)]
@@ -37,6 +38,9 @@ pub struct EventsCommand {
     /// Show only the changes and refused attempts of the API key with this name, or of the user oidc:NAME
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
+    /// Show only events of this kind, such as NODE_LOST, LINK_OPERATION_ENDED or PROTECTION_CHANGED
+    #[arg(long, value_name = "KIND")]
+    kind: Option<String>,
     /// Show only events from this time on, such as 2027-01-04T09:10Z or 2h for that long ago
     #[arg(long, value_name = "TIME", value_parser = super::times::parse_ms)]
     since: Option<i64>,
@@ -57,7 +61,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 
 impl EventsCommand {
     pub fn run(self) -> Result<(), Failure> {
-        let Self { remote, scope, link, topic, node, key, since, until, last } = self;
+        let Self { remote, scope, link, topic, node, key, kind, since, until, last } = self;
         // `LOCKSTEP_CLUSTER` only selects among links. It must not filter out node events.
         let cluster = scope.cluster().filter(|_| link.is_some() || topic.is_some());
         let filter = EventFilter {
@@ -66,6 +70,7 @@ impl EventsCommand {
             topic: topic.as_deref(),
             node: node.as_deref(),
             key: key.as_deref(),
+            kind: kind.as_deref(),
             since_ms: since,
             until_ms: until,
         };

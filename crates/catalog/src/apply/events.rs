@@ -357,7 +357,7 @@ impl Catalog {
         }
     }
 
-    /// Records a change that a link has noticed at its source.
+    /// Records a change that no request has caused.
     pub(super) fn record_own_change(&mut self, change: Change, at_ms: i64) {
         if !self.nodes.is_empty() {
             self.push_event(
@@ -372,6 +372,9 @@ impl Catalog {
     fn push_event(&mut self, origin: &Origin, kind: EventKind, at_ms: i64) -> u64 {
         let event = Arc::make_mut(&mut self.events).record(at_ms, origin.initiator.clone(), kind);
         let number = event.number;
+        if self.supports(crate::Feature::SafeDefaults) {
+            crate::milestones::Milestones::keep(&mut self.milestones, &event);
+        }
         if origin.is_audited {
             push_bounded(&mut Arc::make_mut(&mut self.audit).changes, event, CHANGES_MAX);
         }

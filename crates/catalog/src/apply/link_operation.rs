@@ -126,6 +126,7 @@ impl Catalog {
                 );
             }
             self.end_operation(&other, Phase::Ended { at_ms: cause.at_ms }, &interrupted)?;
+            self.record_operation_end(&other.id);
         }
         self.land_on_cut(&link.id, cause)?;
         for (name, mirror) in &link.mirrors {
@@ -396,6 +397,7 @@ impl Catalog {
             Phase::Cancelled { .. } => return Ok(Outcome::Unchanged),
             Phase::Held => {
                 self.end_operation(link, Phase::Cancelled { at_ms: cause.at_ms }, &TopicState::Unchanged)?;
+                self.record_operation_end(&link.id);
                 self.link_mut(&link.id)?.operations.has_ended_auto_create = promotion.had_ended_auto_create;
             }
             // Other mirrors may have stopped. The operation completes those, and reports the cancelled ones.
@@ -489,6 +491,7 @@ impl Catalog {
                         .retain(|topic| !operation.skipped.contains(topic) && !is_left_out(topic));
                     ended.may_miss_topics = false;
                 }
+                self.record_operation_end(id);
                 if link.mirrors.is_empty() {
                     self.link_mut(id)?.risks.remove(&RiskKind::ActiveAtSource);
                 }

@@ -25,6 +25,7 @@ mod lifecycle;
 mod link_operation;
 mod links;
 mod manager;
+mod milestones;
 mod mirrors;
 mod overrides;
 mod ownership;
@@ -389,6 +390,9 @@ impl Catalog {
                 false => Err(CommandError::not_found("node", &node.to_string())),
             },
             Action::Batch { actions } => Ok(self.apply_batch(actions, at_ms)),
+            Action::RecordChange(change @ crate::audit::Change::ProtectionChanged { .. }) => {
+                Ok(self.record_protection(change, at_ms))
+            }
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),
             // `apply` has already unwrapped the outer request, so this one is nested.

@@ -48,7 +48,9 @@ impl Action {
                 step: CutStep::Enlist(_) | CutStep::Admit(_) | CutStep::Unchecked(_) | CutStep::Join(_),
                 ..
             }
-            | Self::RecordChange(Change::RecordsReplayed { .. }) => Feature::SafeDefaults.level(),
+            | Self::RecordChange(Change::RecordsReplayed { .. } | Change::ProtectionChanged { .. }) => {
+                Feature::SafeDefaults.level()
+            }
             Self::RequestOperation { request, .. } if request.needs_safe_defaults() => {
                 Feature::SafeDefaults.level()
             }

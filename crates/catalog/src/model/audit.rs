@@ -133,6 +133,16 @@ pub enum Change {
         link: LinkName,
         description: Arc<str>,
     },
+    OperationEnded {
+        link: LinkName,
+        end: crate::milestones::OperationEnd,
+    },
+    /// `risks` lists the codes of the link's risks.
+    ProtectionChanged {
+        link: LinkName,
+        level: Arc<str>,
+        risks: Arc<str>,
+    },
 }
 
 impl Change {
@@ -143,6 +153,11 @@ impl Change {
             Self::LateGroupSynced { link, group } => {
                 Self::LateGroupSynced { link, group: truncate_message(&group) }
             }
+            Self::ProtectionChanged { link, level, risks } => Self::ProtectionChanged {
+                link,
+                level: truncate_message(&level),
+                risks: truncate_message(&risks),
+            },
             other => other,
         }
     }

@@ -65,6 +65,7 @@ pub mod latest;
 mod link;
 pub mod link_operation;
 pub mod manager;
+pub mod milestones;
 mod mirror;
 pub mod ordering;
 pub mod own_readers;
@@ -144,6 +145,7 @@ pub struct Catalog {
     pub read_only: crate::read_only::ReadOnlyDenies,
     /// The start times of each member's latest processes, in the order in which they were recorded.
     pub processes: BTreeMap<NodeId, Vec<i64>>,
+    pub milestones: Arc<crate::milestones::Milestones>,
 }
 
 impl Catalog {

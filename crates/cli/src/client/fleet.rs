@@ -24,6 +24,7 @@ pub struct EventFilter<'a> {
     pub topic: Option<&'a str>,
     pub node: Option<&'a str>,
     pub key: Option<&'a str>,
+    pub kind: Option<&'a str>,
     pub since_ms: Option<i64>,
     pub until_ms: Option<i64>,
 }
@@ -98,6 +99,7 @@ impl Client {
             .optional("topic", filter.topic)
             .optional("node", filter.node)
             .optional("key", filter.key)
+            .optional("kind", filter.kind)
             .optional("since_ms", filter.since_ms)
             .optional("until_ms", filter.until_ms);
         parse(self.first(&format!("/lockstep/v1/events{query}"), count)?)

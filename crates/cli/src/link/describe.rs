@@ -34,6 +34,10 @@ pub fn text(row: &LinkRow, configs: &[LinkConfigRow]) -> String {
     }
     fields.extend(row.manager.clone().map(|node| ("Manager", node)));
     fields.extend(operation::fields(row.operation.as_ref(), row.auto_create_ended));
+    fields.extend(row.last_switch.as_ref().map(|event| {
+        let message = event.cause_message.as_deref().unwrap_or_default();
+        ("Last switch", format!("{}: {message}", output::time(event.time_ms)))
+    }));
     fields.extend(row.rescue_state.as_ref().map(|state| ("Rescue", state.to_string())));
     fields.extend(row.deletion_delay_ms.map(|delay_ms| match u64::try_from(delay_ms) {
         Ok(delay_ms @ 1..) => (

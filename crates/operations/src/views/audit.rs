@@ -8,6 +8,7 @@ use api_model::states::EventKind;
 use api_model::text::{and_more, counted};
 use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
+use catalog::milestones::{Ending, OperationEnd};
 use settings::link_keys::SPELLING_PREFIX;
 
 pub(crate) fn change_kind(change: &Change) -> EventKind {
@@ -21,6 +22,8 @@ pub(crate) fn change_kind(change: &Change) -> EventKind {
         Change::ForeignConfigDismissed { .. } => EventKind::ForeignConfigDismissed,
         Change::OverridesCleared { .. } => EventKind::OverridesCleared,
         Change::OperationRequested { .. } => EventKind::LinkOperationRequested,
+        Change::OperationEnded { .. } => EventKind::LinkOperationEnded,
+        Change::ProtectionChanged { .. } => EventKind::ProtectionChanged,
         Change::JoinTokenCreated { .. } => EventKind::JoinTokenCreated,
         Change::AuthorityAdded { .. } => EventKind::AuthorityAdded,
         Change::AuthorityRemoved { .. } => EventKind::AuthorityRemoved,
@@ -83,11 +86,36 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
             EventRow { topic: Some(topic.to_string()), ..with_link(row, link) },
             cause.to_string(),
         ),
+        Change::OperationEnded { link, end } => {
+            let row = EventRow { duration_ms: Some(end.duration_ms), lost_offsets: end.lost, ..row };
+            with_message(with_link(row, link), describe_end(end))
+        }
+        Change::ProtectionChanged { link, level, risks } => EventRow {
+            cause: Some(level.to_string()),
+            cause_message: (!risks.is_empty()).then(|| risks.to_string()),
+            ..with_link(row, link)
+        },
         Change::SecretKeyRotated => row,
         Change::RelayCreated { relay } | Change::RelayDeleted { relay } => {
             with_message(row, format!("relay {relay}"))
         }
     }
+}
+
+fn describe_end(end: &OperationEnd) -> String {
+    let ended = match end.ending {
+        Ending::Done => "ended",
+        Ending::Incomplete => "ended incomplete",
+        Ending::Cancelled => "was cancelled",
+    };
+    let loss = match (end.lost, end.kind.stops_mirrors()) {
+        (None, _) => "its loss is unknown".to_owned(),
+        (Some(0), _) => "nothing was lost".to_owned(),
+        (Some(lost), true) => format!("the destination lacks {}", counted(lost, "offset")),
+        (Some(lost), false) => format!("it deleted at most {}", counted(lost, "offset")),
+    };
+    let (topics, seconds) = (counted(end.topics, "topic"), end.duration_ms as f64 / 1_000.0);
+    format!("the {} of {topics} {ended} after {seconds:.1} s, and {loss}", end.kind.name())
 }
 
 /// The end of the year 9999, after which RFC 3339 has no timestamps.

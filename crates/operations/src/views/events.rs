@@ -4,12 +4,32 @@ use std::sync::Arc;
 
 use api_model::{EventRow, TransitionErrorRow, states};
 use catalog::events::{
-    Event, EventKind, History, LinkChange, LinkName, LinkState, NodeChange, StatusChange, Transition,
-    TransitionCause,
+    Event, EventKind, History, Initiator, LinkChange, LinkName, LinkState, NodeChange, StatusChange,
+    Transition, TransitionCause,
 };
 use catalog::{Catalog, Link, MirrorStatus};
 
 use crate::views::audit;
+
+pub fn row(event: &Event) -> EventRow {
+    let (asked_by, asked_at, key) = match &event.initiator {
+        Initiator::Operator { via_node } => (states::EventInitiator::Operator, via_node.as_ref(), None),
+        Initiator::Key { name, via_node } => {
+            (states::EventInitiator::Operator, via_node.as_ref(), Some(name.to_string()))
+        }
+        Initiator::Node(node) => (states::EventInitiator::Node, node.as_ref(), None),
+        Initiator::Coordinator => (states::EventInitiator::Coordinator, None, None),
+        Initiator::Link => (states::EventInitiator::Link, None, None),
+    };
+    EventRow {
+        number: event.number,
+        time_ms: event.at_ms,
+        asked_by,
+        asked_at: asked_at.map(ToString::to_string),
+        key,
+        ..describe(&event.kind)
+    }
+}
 
 /// Returns a row with the kind, subject and cause of an event. Its number, time and initiator are not set.
 pub fn describe(what: &EventKind) -> EventRow {

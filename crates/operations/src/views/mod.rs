@@ -182,6 +182,7 @@ pub fn link(
             .latest
             .as_ref()
             .map(|latest| link_operation::summary(catalog, link, latest)),
+        last_switch: catalog.milestones.last_switch(link).map(|event| Box::new(events::row(event))),
         copy_progress: copy_progress::of(link, snapshot),
         manager: link.manager.named().map(|node| node_name(catalog, node)),
         auto_create_ended: link.operations.has_ended_auto_create,

@@ -24,7 +24,7 @@ use operations::api::Api;
 use operations::api::audit::AuditLog;
 use operations::caller::Caller;
 use operations::secrets::SecretStore;
-use operations::status::{StatusCollector, history};
+use operations::status::{StatusCollector, history, protection_log};
 use peers::DeferredTransport;
 use peers::dial::TcpListen;
 use peers::{Call, Security, Tls, Transport};
@@ -203,7 +203,10 @@ async fn node(
         let registry = running.engine.status_registry().clone();
         wiring.critical.spawn("Resources", resources::watch(node_id, settings.data_dir.clone(), registry));
         let sampling = history::keep(wiring.fleet.clone(), wiring.consensus.clone(), WallClock::system());
-        wiring.critical.spawn("LinkHistory", sampling)
+        let logging = protection_log::keep(wiring.fleet.clone(), wiring.consensus.clone());
+        wiring.critical.spawn("LinkHistory", async {
+            tokio::join!(sampling, logging);
+        })
     };
     tracing::info!("data plane started");
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use api_model::states::EventInitiator;
+use api_model::states::{self, EventInitiator};
 use api_model::{EventRow, Page};
 use axum::Json;
 use axum::http::Uri;
 use catalog::Catalog;
-use catalog::events::{Event, EventKind, Initiator, LinkName, Transition};
+use catalog::events::{Event, EventKind, LinkName, Transition};
 use operations::api::{ALL, paging};
-use operations::views::events::describe;
+use operations::error::ApiError;
+use operations::views::events::row;
 use operations::views::resource;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -33,6 +34,8 @@ pub struct EventsQuery {
     node: Option<String>,
     /// Returns only the changes and the refused attempts of the API key with this name, or of the user `oidc:NAME`.
     key: Option<String>,
+    /// Returns only events of this kind, such as `NODE_LOST`.
+    kind: Option<String>,
     /// Returns only events from this time on, in milliseconds since 1970.
     since_ms: Option<i64>,
     /// Returns only events up to this time, in milliseconds since 1970.
@@ -51,13 +54,19 @@ pub struct EventsQuery {
     operation_id = "listEvents",
     tag = "fleet",
     params(EventsQuery),
-    responses((status = 200, description = "The matching events among the fleet's latest 1000, the latest 1000 requested changes and the latest refusals. With `topic`, also that topic's own latest 4 to 20.", body = Page<EventRow>))
+    responses((status = 200, description = "The matching events among the fleet's latest 1000, the latest 1000 requested changes, the latest refusals, and the latest 4000 each of lost nodes, operations and changes of protection. With `topic`, also that topic's own latest 4 to 20.", body = Page<EventRow>))
 )]
 pub async fn list(
     Authenticated(api): Authenticated,
     uri: Uri,
     ApiQuery(mut query): ApiQuery<EventsQuery>,
 ) -> HttpResult<Json<Page<EventRow>>> {
+    if let Some(kind) = &query.kind
+        && !states::EventKind::NAMES.iter().any(|name| name.eq_ignore_ascii_case(kind))
+    {
+        let names = states::EventKind::NAMES.join(", ");
+        return Err(ApiError::invalid("kind", format!("must be one of {names}")).into());
+    }
     let applied = api.catalog();
     if let Some(cluster) = query.cluster.as_deref().filter(|cluster| *cluster != ALL) {
         api.caller.require_cluster(&applied.catalog, cluster)?;
@@ -95,7 +104,8 @@ pub async fn list(
 /// Returns the matching events, keyed by event number. The key removes duplicates, because an event can be
 /// in a mirror topic's history, in the fleet's latest events and in the audit trail.
 pub(crate) fn matching_events(catalog: &Catalog, query: &EventsQuery) -> BTreeMap<u64, EventRow> {
-    let newest = catalog.events.newest.iter().chain(catalog.audit.events()).map(|event| row(event));
+    let kept = catalog.events.newest.iter().chain(catalog.audit.events()).chain(catalog.milestones.events());
+    let newest = kept.map(|event| row(event));
     let history = query.topic.as_deref().map(|topic| topic_history(catalog, topic)).unwrap_or_default();
     let all = newest.chain(history).filter(|row| query.matches(row));
     all.map(|row| (row.number, row)).collect()
@@ -122,30 +132,11 @@ impl EventsQuery {
         let initiated_by_node =
             row.asked_by == EventInitiator::Node && matches_filter(&self.node, &row.asked_at);
         (self.since_ms.unwrap_or(i64::MIN)..=self.until_ms.unwrap_or(i64::MAX)).contains(&row.time_ms)
+            && self.kind.as_ref().is_none_or(|kind| kind.eq_ignore_ascii_case(row.kind.name()))
             && matches_filter(&self.cluster, &row.cluster)
             && matches_filter(&self.link, &row.link)
             && matches_filter(&self.topic, &row.topic)
             && matches_filter(&self.key, &row.key)
             && (matches_filter(&self.node, &row.node) || initiated_by_node)
-    }
-}
-
-fn row(event: &Event) -> EventRow {
-    let (asked_by, asked_at, key) = match &event.initiator {
-        Initiator::Operator { via_node } => (EventInitiator::Operator, via_node.as_ref(), None),
-        Initiator::Key { name, via_node } => {
-            (EventInitiator::Operator, via_node.as_ref(), Some(name.to_string()))
-        }
-        Initiator::Node(node) => (EventInitiator::Node, node.as_ref(), None),
-        Initiator::Coordinator => (EventInitiator::Coordinator, None, None),
-        Initiator::Link => (EventInitiator::Link, None, None),
-    };
-    EventRow {
-        number: event.number,
-        time_ms: event.at_ms,
-        asked_by,
-        asked_at: asked_at.map(ToString::to_string),
-        key,
-        ..describe(&event.kind)
     }
 }

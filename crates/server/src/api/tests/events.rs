@@ -177,3 +177,48 @@ async fn events_of_deleted_links_and_mirrors_are_still_listed() {
         ]
     );
 }
+
+async fn of_kind(node: &TestNode, kind: &str) -> Vec<Value> {
+    let events = node.get(&format!("/lockstep/v1/events?kind={kind}")).await.body;
+    Vec::from_iter(events["data"].as_array().expect("events").iter().rev().cloned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drill_and_its_changes_of_protection_outlast_routine_events() {
+    use super::refused_deletions::{OPERATION, assert_mentions, complete};
+    let settle = || tokio::time::sleep(std::time::Duration::from_secs(50));
+    let node = TestNode::mirroring().await;
+    node.leave_mirrors_open().await;
+    tokio::spawn(operations::status::protection_log::keep(
+        node.api.fleet.clone(),
+        node.api.consensus.clone(),
+    ));
+    settle().await;
+    node.post(&format!("{}:pause", super::MIRRORS), json!({"mirror_topic_names": ["orders"]})).await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    node.east().write_until("orders", 0, super::clusters::RECORDS + 3);
+    complete(&node, OPERATION, "failover", json!({})).await;
+    settle().await;
+    complete(&node, OPERATION, "revert", json!({})).await;
+    settle().await;
+    node.lose_an_owner().await;
+    for _ in 0..catalog::events::EVENTS_MAX {
+        let note = Some(catalog::audit::Change::SecretKeyRotated);
+        let nothing = catalog::Action::Batch { actions: Vec::new() };
+        let routine = node.catalog().audited_request(node.api.consensus.node_id(), None, note, nothing);
+        node.api.consensus.submit(routine).await.expect("recorded");
+    }
+    assert_eq!(of_kind(&node, "MIRROR_CHANGED").await, [json!(null); 0], "the routine events are gone");
+
+    assert_eq!(of_kind(&node, "NODE_REMOVED").await.len(), 1);
+    let ends = of_kind(&node, "link_operation_ended").await;
+    assert_eq!(Vec::from_iter(ends.iter().map(|end| &end["lost_offsets"])), [3, 0], "{ends:#?}");
+    assert!(ends[0]["duration_ms"].as_i64().is_some_and(|ms| (0..50_000).contains(&ms)), "{ends:#?}");
+    let link = node.get("/kafka/v3/clusters/west/links/east-west").await.body;
+    assert_eq!(link["last_switch"]["number"], ends[0]["number"]);
+    assert_mentions(&link["last_switch"], "the destination lacks 3 offsets");
+    let changes = of_kind(&node, "PROTECTION_CHANGED").await;
+    let level = link["protection"]["level"].as_str().expect("a level");
+    assert_eq!(Vec::from_iter(changes.iter().map(|change| &change["cause"])), [level, "UNPROTECTED", level]);
+    assert_mentions(&node.get("/lockstep/v1/events?kind=LOST").await.body, "must be one of");
+}

@@ -94,7 +94,9 @@ impl AuditedNode {
         let lines_before = self.log.audit_lines().len();
         let reply = self.keyed.call("admin", route, body).await;
         assert!(reply.status < 300, "{route}: {reply:?}");
-        let events = self.events(events_before).await;
+        let mut events = self.events(events_before).await;
+        // A cancellation also ends its operation.
+        events.retain(|event| event["kind"] != "LINK_OPERATION_ENDED");
         let lines = self.log.audit_lines().split_off(lines_before);
         let expected: Vec<Value> = kinds.iter().map(|kind| json!([kind, "admin"])).collect();
         for found in [&events, &lines] {
