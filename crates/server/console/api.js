@@ -65,7 +65,7 @@ export const getSlowly = target => request('GET', target);
 /** Reads all pages of a list. */
 export async function getAll(target) {
   const rows = [];
-  for (let next = `${target}?page_size=1000`; next; ) {
+  for (let next = `${target}${target.includes('?') ? '&' : '?'}page_size=1000`; next; ) {
     const page = await getSlowly(next);
     rows.push(...page.data);
     next = page.metadata.next?.slice(1);

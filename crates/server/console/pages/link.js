@@ -8,7 +8,7 @@ import { linkAt, poll } from '../api.js';
 import { runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
-import { compact, count, duration, rate } from '../ui/format.js';
+import { compact, count, dateTime, duration, rate, sentence } from '../ui/format.js';
 import { card, change, loaded, lossSentence, pageHeader, problemNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
@@ -55,7 +55,8 @@ export function linkPage(at, tab = 'topics') {
   const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
-    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection)),
+    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection),
+      lastSwitch(row.last_switch)),
     copyCard(link.fresh?.copy_progress),
     operationCard(row),
     rescueCard(row),
@@ -64,6 +65,8 @@ export function linkPage(at, tab = 'topics') {
     card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, tabs.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
   ])];
 }
+
+const lastSwitch = event => event && h('p.last-switch', h('strong', 'Last switch: '), `${dateTime(event.time_ms)}. ${sentence(event.cause_message ?? '')}.`);
 
 function copyCard(progress) {
   return progress?.running && card('Copy', h('div.field.padded',

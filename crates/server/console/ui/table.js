@@ -8,9 +8,10 @@ const PAGE_ROWS = 50;
 /**
  * A column has a `title` and a `cell` function, and optionally `sort` (the row's sort key) and `style`.
  * `search` returns the text that the filter matches. `select` has the `id` of a row, and the `actions` for chosen rows.
+ * `absence` replaces the sentence that says that no row matches.
  */
-export function table(name, { rows, columns, search, select, tools }) {
-  const state = pageState(name, { ...fromAddress(name), chosen: new Set() });
+export function table(name, { rows, columns, search, select, tools, absence = null }) {
+  const state = tableState(name);
   const matching = arrange(rows, state, search, columns[state.column]?.sort);
   const page = Math.min(state.page, Math.max(0, Math.ceil(matching.length / PAGE_ROWS) - 1));
   const shown = matching.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS);
@@ -38,25 +39,28 @@ export function table(name, { rows, columns, search, select, tools }) {
         select && h('th.choice', checkbox('Select all matching rows', matching, chosen.length > 0 && chosen.length === matching.length)),
         columns.map((column, index) => heading(column, index, state)))),
       h('tbody', shown.map(line)))),
-    matching.length === 0 && h('p.no-rows', 'No row matches the filter.'),
+    matching.length === 0 && (absence || h('p.no-rows', 'No row matches the filter.')),
     matching.length > PAGE_ROWS && pager(state, page, matching.length));
 }
 
+export const tableState = name => pageState(name, { ...fromAddress(name), chosen: new Set() });
+
 const addressQuery = () => new URLSearchParams(location.hash.split('?')[1]);
 
-/** The filter, the order and the page are part of the address, so they survive a reload and the way back. */
+/** The filter, the kind of rows, the order and the page are part of the address, so they survive a reload and the way back. */
 function fromAddress(name) {
   const value = key => addressQuery().get(`${name}.${key}`);
   const whole = key => Number.parseInt(value(key), 10) || 0;
   const sort = whole('sort');
-  return { name, filter: value('filter') ?? '', page: Math.max(whole('page'), 0), column: sort ? Math.abs(sort) - 1 : null, sign: sort < 0 ? -1 : 1 };
+  return { name, filter: value('filter') ?? '', kind: value('kind') ?? '', page: Math.max(whole('page'), 0),
+    column: sort ? Math.abs(sort) - 1 : null, sign: sort < 0 ? -1 : 1 };
 }
 
-function arrangeBy(state, changes) {
+export function arrangeBy(state, changes) {
   update(state, changes);
-  const { name, filter, page, column, sign } = state;
+  const { name, filter, kind, page, column, sign } = state;
   const query = addressQuery();
-  for (const [key, value] of Object.entries({ filter, page, sort: column !== null && sign * (column + 1) })) {
+  for (const [key, value] of Object.entries({ filter, kind, page, sort: column !== null && sign * (column + 1) })) {
     if (value) query.set(`${name}.${key}`, value);
     else query.delete(`${name}.${key}`);
   }
