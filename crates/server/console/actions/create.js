@@ -3,7 +3,7 @@
 import { linkAt, path, pollClusters, pollFleet, request } from '../api.js';
 import { ACL_FILTERS, writeFilters } from '../filters.js';
 import { h } from '../ui/dom.js';
-import { commandLine, count, duration, number, size } from '../ui/format.js';
+import { commandLine, count, duration, number, readable, size } from '../ui/format.js';
 import { nameList } from '../ui/operation.js';
 import { badge, facts, notices } from '../ui/widgets.js';
 import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
@@ -62,7 +62,7 @@ const selectedConfigs = (configs = []) => configs.length > 0 && h('details',
   h('summary', `The selection becomes ${count(configs.length, 'setting')}`), facts(configs.map(({ name, value }) => [name, h('code', value)])));
 
 const topicGroups = (state, label, groups) => groups.map(({ topics, reason }) =>
-  h('li', h('div', badge(state, label)), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), reason), nameList(topics))));
+  h('li', h('div', badge(state, label)), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), readable(reason)), nameList(topics))));
 
 function topicPlan(plan) {
   const topics = plan.mirrored.map(row => `${row.source_topic_name} (${row.bytes == null ? count(row.offsets, 'offset') : size(row.bytes)})`);
@@ -73,7 +73,7 @@ function topicPlan(plan) {
     ...topicGroups('FAILED', 'Refused', plan.refused),
     ...topicGroups('CONFLICT', 'Conflict', plan.conflicts),
   ];
-  return [groups.length > 0 && h('ul.outcomes', groups), h('p', h('strong', plan.total))];
+  return [groups.length > 0 && h('ul.outcomes', groups), h('p', h('strong', readable(plan.total)))];
 }
 
 function linkDialog(selectsAll) {

@@ -117,7 +117,7 @@ function reviewStep(state) {
     h('input', {
       name: 'confirmation', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false',
       mounted: input => input.focus({ preventScroll: true }),
-      oninput: ({ target }) => update(state.review, { typed: target.value }),
+      oninput: ({ target }) => update(state.review, { typed: target.value.trim() }),
     }));
   const body = [
     h('p', plan.about),
@@ -137,7 +137,9 @@ function reviewStep(state) {
 
 /** A field has a `name` and a `label`. Its `type` is text, `checkbox` or `lines`, or it has `options` to choose from. */
 export function field({ name, label, hint, type, options, ...attributes }, values) {
-  const oninput = ({ target }) => update(values, { [name]: type === 'checkbox' ? target.checked : target.value });
+  // A pasted value often has a space at its end.
+  const read = ({ checked, value }) => (type === 'checkbox' ? checked : type === 'lines' ? value : value.trim());
+  const oninput = ({ target }) => update(values, { [name]: read(target) });
   const shared = { name, oninput, onchange: oninput, ...attributes };
   if (type === 'checkbox') {
     return h('label.check', { key: name }, h('input', { ...shared, type, checked: values[name] }), h('span', label, h('small', hint)));

@@ -2,7 +2,7 @@
 
 import { linkAt, path, poll } from '../api.js';
 import { h } from '../ui/dom.js';
-import { count, number, sentence } from '../ui/format.js';
+import { count, number, readable, sentence } from '../ui/format.js';
 import { badge, muted, notice } from '../ui/widgets.js';
 
 /** Each listed topic needs its own request. */
@@ -16,7 +16,7 @@ const hasFinishedStop = topic => topic?.mirror_status === 'STOPPED' && topic.hea
 export function refusals(rows, heading) {
   const refused = rows.filter(row => row.error_code != null);
   return refused.length > 0 && notice('warn', h('strong', `${heading}: ${count(refused.length, 'topic')}`),
-    refused.slice(0, LISTED_MAX).map(row => h('p', `${row.mirror_topic_name}: ${row.error_message}`)),
+    refused.slice(0, LISTED_MAX).map(row => h('p', `${row.mirror_topic_name}: ${readable(row.error_message)}`)),
     refused.length > LISTED_MAX && h('p', `And ${number(refused.length - LISTED_MAX)} more.`));
 }
 

@@ -5,7 +5,7 @@
 import { get, poll, request } from '../api.js';
 import { sourceOf } from '../stage.js';
 import { h } from '../ui/dom.js';
-import { count, dateTime, number, words } from '../ui/format.js';
+import { count, dateTime, number, readable, words } from '../ui/format.js';
 import { badge, facts, notices } from '../ui/widgets.js';
 import { PLAN_TIMEOUT_MS, deletionConsent } from './deletions.js';
 import { openDialog } from './dialog.js';
@@ -27,7 +27,7 @@ function view({ topics, groups, positions_at_ms: at, warnings, obstacles }) {
   const hidden = Math.max(topics.length - ROWS_MAX, 0) + Math.max(groups.length - ROWS_MAX, 0);
   return [notices('warn', [...obstacles, ...warnings]), facts([
     ...byUrgency.slice(0, ROWS_MAX).map(({ source_topic_name: name, state, detail, regained_offsets: regained }) =>
-      [name, `${words(state)}: ${detail}${regained === undefined ? '' : `. It regains ${count(regained, 'offset')}`}`]),
+      [name, `${words(state)}: ${readable(detail)}${regained === undefined ? '' : `. It regains ${count(regained, 'offset')}`}`]),
     at !== undefined && ['Positions of', dateTime(at)],
     ...groups.slice(0, ROWS_MAX).map(group =>
       [`Group ${group.consumer_group_id}`, `Back by ${number(group.rewound_offsets)}, forward by ${number(group.advanced_offsets)}`]),

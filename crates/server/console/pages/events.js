@@ -2,7 +2,7 @@
 
 import { getAll, poll } from '../api.js';
 import { h } from '../ui/dom.js';
-import { dateTime, sentence, words } from '../ui/format.js';
+import { count, dateTime, sentence, words } from '../ui/format.js';
 import { arrangeBy, table, tableState } from '../ui/table.js';
 import { badge, card, empty, loaded, muted, notice, pageHeader, spinner } from '../ui/widgets.js';
 
@@ -26,9 +26,11 @@ const author = ({ key, asked_by, asked_at }) =>
 /** A cause such as `PAUSE_ASKED` reads as "Pause requested". */
 const cause = event => event.kind !== 'PROTECTION_CHANGED' && event.cause && words(event.cause).replace(/ asked$/, ' requested');
 const details = event => [cause(event), event.cause_message ?? event.changed_configs.join(', '),
-  event.attempts > 1 && `${event.attempts} attempts`].filter(Boolean).join(' · ');
+  event.attempts > 1 && count(event.attempts, 'attempt')].filter(Boolean).join(' · ');
+/** The time of a group's jump keeps its zone and its precision, because the user copies it into a rescue. */
+const reason = event => (event.kind === 'GROUP_JUMPED' ? details(event) : sentence(details(event)));
 const newStatus = event => (event.kind === 'PROTECTION_CHANGED' ? event.cause : event.to);
-const searchText = event => [words(event.kind), subject(event), author(event), sentence(details(event)), details(event), event.kind,
+const searchText = event => [words(event.kind), subject(event), author(event), reason(event), details(event), event.kind,
   newStatus(event), words(newStatus(event) ?? '')].join(' ');
 
 /** `filter` has the query parameters of the API's list. */
@@ -52,7 +54,7 @@ export function eventTable(filter) {
       tools: filter.topic ? extent : [extent, choice],
       absence: (!newest.data || (all && extent)) ? h('p.no-rows', 'Loading…') : data.length === 0 && none,
       columns: [
-        { title: 'Event', style: 'main', cell: event => [words(event.kind), h('p.reason', sentence(details(event)))] },
+        { title: 'Event', style: 'main', cell: event => [words(event.kind), h('p.reason', reason(event))] },
         !filter.topic && { title: 'Subject', cell: subject },
         { title: 'New status', cell: event => newStatus(event) && badge(newStatus(event)) },
         { title: 'By', cell: author },

@@ -33,7 +33,7 @@ function dutyButton({ name, duty }) {
 }
 
 function nodeTable(fleet) {
-  const moving = ({ leaving, coming }) => leaving + coming > 0 && h('p.reason', `${leaving} leaving, ${coming} coming`);
+  const moving = ({ leaving, coming }) => leaving + coming > 0 && h('p.reason', `${number(leaving)} leaving, ${number(coming)} coming`);
   return table('nodes', {
     rows: fleet.nodes.toSorted((a, b) => a.name.localeCompare(b.name)),
     columns: [

@@ -8,7 +8,7 @@ import { linkAt, poll } from '../api.js';
 import { runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
-import { compact, count, dateTime, duration, rate, sentence } from '../ui/format.js';
+import { compact, count, dateTime, duration, rate, readable, sentence } from '../ui/format.js';
 import { card, change, loaded, lossSentence, pageHeader, problemNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
@@ -70,7 +70,7 @@ const lastSwitch = event => event && h('p.last-switch', h('strong', 'Last switch
 
 function copyCard(progress) {
   return progress?.running && card('Copy', h('div.field.padded',
-    h('span', `${progress.percent}%: ${progress.summary}`),
+    h('span', `${progress.percent}%: ${readable(progress.summary)}`),
     h('progress', { value: progress.percent, max: 100, 'aria-label': 'Finished share of the copy' })));
 }
 

@@ -46,8 +46,18 @@ export function words(constant) {
   return constant === 'OK' ? constant : sentence(constant.toLowerCase().replaceAll('_', ' '));
 }
 
-/** Capitalizes a message, unless it begins with a name such as a config key. */
-export const sentence = text => text.replace(/^[a-z](?=[a-z]*( |$))/, letter => letter.toUpperCase());
+/** A quoted name and a command match first, so that they stay as they are. */
+const VERBATIM = /(?<!\w)'[^']*'|\blockstep .*/;
+const TIME = /(?<![\w=.-])(\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z)/;
+const AMOUNT = /(?<![\w=.,:-])(\d{4,})(?= (?:more )?(?:offsets|records|topics|partitions|groups|bytes)\b)|(?<=\boffset )(\d{4,})\b/;
+const RAW_VALUES = new RegExp([VERBATIM, TIME, AMOUNT].map(pattern => pattern.source).join('|'), 'g');
+
+/** Writes the times and the amounts in a node's message as the console writes its own. */
+export const readable = text => text.replace(RAW_VALUES, (match, time, amount, offset) =>
+  (time ? dateTime(time) : amount || offset ? number(BigInt(match)) : match));
+
+/** Makes a message readable, and capitalizes it unless it begins with a name such as a config key. */
+export const sentence = text => readable(text).replace(/^[a-z](?=[a-z]*( |$))/, letter => letter.toUpperCase());
 
 /** The health values, from the least to the most urgent. */
 const HEALTH = ['OFF', 'OK', 'WAITING', 'DEGRADED', 'UNKNOWN', 'STALLED', 'PARKED', 'SOURCE_UNAVAILABLE',

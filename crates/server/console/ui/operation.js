@@ -3,7 +3,7 @@
 
 /** @import { Operation } from '../types.js' */
 import { h } from './dom.js';
-import { count, number, sentence, words } from './format.js';
+import { count, number, readable, sentence, words } from './format.js';
 import { badge, notices } from './widgets.js';
 
 const NAMED_MAX = 8;
@@ -30,7 +30,7 @@ function outcomeLabel({ operation }, outcome) {
 
 /** @param {Operation} row */
 export const topicGroups = row => row.outcomes.length > 0 && h('ul.outcomes', row.outcomes.map(({ outcome, message, topics }) =>
-  h('li', h('div', badge(outcome, outcomeLabel(row, outcome))), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), message), nameList(topics)))));
+  h('li', h('div', badge(outcome, outcomeLabel(row, outcome))), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), readable(message)), nameList(topics)))));
 
 /** @param {Operation} row */
 export const totalLine = row => h('p', h('strong', sentence(row.total)));
@@ -43,6 +43,6 @@ export function progressBar({ operation, topics_total: total, topics_pending: pe
   return operation.state === 'RUNNING' && h('div.field',
     h('span', { role: 'status' }, `${number(total - pending)} of ${number(total)} finished`),
     h('progress', { value: total - pending, max: total, 'aria-label': 'Finished topics' }),
-    stop_notice && h('p', h('strong', stop_notice)),
-    waiting_for && h('p', `Waits for: ${waiting_for}`));
+    stop_notice && h('p', h('strong', readable(stop_notice))),
+    waiting_for && h('p', `Waits for: ${readable(waiting_for)}`));
 }

@@ -2,7 +2,7 @@
 // Shows a remark once for all topics that share it.
 
 import { h } from './dom.js';
-import { count, sentence } from './format.js';
+import { count, readable, sentence } from './format.js';
 import { nameList } from './operation.js';
 
 /** More shared lines would push the table off the screen. The rarer remarks stay in their rows. */
@@ -28,7 +28,7 @@ export function shareRemarks(remarks) {
   const largest = [...groups.values()].sort((a, b) => b.topics.length - a.topics.length).slice(0, LINES_MAX);
   const shared = new Set(largest.flatMap(group => group.texts));
   const lines = largest.map(({ topics, texts }) => h('div',
-    h('p', h('strong', `Each of ${count(topics.length, 'topic')}: `), texts.join('; ')),
+    h('p', h('strong', `Each of ${count(topics.length, 'topic')}: `), readable(texts.join('; '))),
     topics.length < remarks.size && nameList(topics)));
   /** @param {string} topic */
   const own = topic => sentence((remarks.get(topic) ?? []).filter(text => !shared.has(text)).join('; '));
