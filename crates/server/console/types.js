@@ -10,7 +10,8 @@
  * @typedef {{ kind: string, subject: string, version: number | null, id: number | null, detail: string }} SchemaConflict
  * @typedef {{ task_name: string, state: string, errors: { error_message: string }[], remarks?: string[] }} Task
  * @typedef {{ outcome: string, message: string, topics: string[] }} OutcomeGroup
- * @typedef {{ mirror_topic_name: string, source_topic_name?: string, partitions: DivergentPartition[] }} Deletion
+ * @typedef {{ mirror_topic_name: string, source_topic_name: string }} TopicNames
+ * @typedef {{ mirror_topic_name: string, source_topic_name?: string, offsets?: number, partitions: DivergentPartition[] }} Deletion
  */
 
 /**
@@ -57,6 +58,7 @@
  * @property {OutcomeGroup[]} outcomes
  * @property {Deletion[]} deletions
  * @property {string[]} [blocked_topics]
+ * @property {TopicNames[]} [ends]
  * @property {Protection | null} protection
  * @property {string[]} warnings
  * @property {string[]} next_steps

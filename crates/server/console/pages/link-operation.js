@@ -1,7 +1,7 @@
 // @ts-check
 // A link's latest operation, and the next step of its round trip. Both come from the node, so a reload loses nothing.
 
-/** @import { Link, Operation } from '../types.js' */
+/** @import { Link, Operation, TopicNames } from '../types.js' */
 import { advice, fixesOf } from '../actions/advice.js';
 import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink, revertLink } from '../actions/operations.js';
 import { rescueLink } from '../actions/rescue.js';
@@ -33,6 +33,35 @@ function wayBack(link) {
 }
 
 /**
+ * Returns the button that repeats an unfinished failover or promotion. A wave keeps its topics.
+ * @param {Link} link
+ */
+function repeatButton(link) {
+  const { kind, wave, back_link: back } = link.operation ?? {};
+  if (runningCount(link) > 0 && !wave) return false;
+  if (kind === 'FAILOVER') return change('operator', 'Repeat the failover', () => failOverLink(link), 'primary');
+  const topics = wave ? topicsOfWave(link) : '';
+  return kind === 'PROMOTION' && (topics || !wave)
+    && change('operator', 'Repeat the promotion', () => promoteLink(link, { wave: topics, reverse: Boolean(back), back: back ?? undefined }), 'primary');
+}
+
+/**
+ * Returns the source topics of the latest wave, once they have arrived. The outcomes have their names at the destination.
+ * @param {Link} link
+ */
+function topicsOfWave(link) {
+  /** @type {Operation | undefined} */
+  const row = pollOperation(link).data;
+  /** @type {TopicNames[] | undefined} */
+  const mirrors = poll(`${addressOf(link).own}/topics`).data?.topics;
+  if (!row || !mirrors) return '';
+  const sources = new Map([...mirrors, ...row.ends ?? []].map(topic => [topic.mirror_topic_name, topic.source_topic_name]));
+  // A skipped topic is unchanged, and was no part of the wave.
+  const names = row.outcomes.filter(group => group.outcome !== 'UNCHANGED').flatMap(group => group.topics);
+  return names.flatMap(name => sources.get(name) ?? []).sort().join(', ');
+}
+
+/**
  * Returns the buttons for the operations that fit the link now.
  * @param {Link} link
  * @param {Link} [successor]
@@ -54,9 +83,8 @@ export function operationButtons(link, successor) {
   if (stage === 'outage') return failOver;
   const canFailBack = stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'FAILBACK');
   const recommended = !isMirroring && wayBack(link);
-  const repeat = () => (kind === 'FAILOVER' ? failOverLink(link) : promoteLink(link, { reverse: Boolean(link.operation?.back_link) }));
   return [
-    stage === 'unfinished' && kind !== 'FAILBACK' && kind !== 'REVERT' && !isMirroring && change('operator', `Repeat the ${kind?.toLowerCase()}`, repeat, 'primary'),
+    stage === 'unfinished' && repeatButton(link),
     canFailBack && change('operator', 'Fail back link', () => failBackLink(link), recommended === 'failback' ? 'primary' : ''),
     (stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'REVERT'))
       && change('operator', 'Revert link', () => revertLink(link), recommended === 'revert' ? 'primary' : ''),
