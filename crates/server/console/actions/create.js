@@ -76,6 +76,20 @@ function topicPlan(plan) {
   return [groups.length > 0 && h('ul.outcomes', groups), h('p', h('strong', readable(plan.total)))];
 }
 
+export const unknownTopic = name => `The source has no topic that matches '${name}', or Lockstep may not see it. Check the name.`;
+
+/** Warns of the names that match no topic of the plan. An excluded pattern often waits for later topics, so it needs no match. */
+function unmatched(plan, { topics = [], exclude_topics: excluded = [] }) {
+  if (!plan.total.startsWith('The plan has')) return ["The topics' names could not be checked."];
+  const others = [plan.skipped, plan.not_checked, plan.refused, plan.conflicts].flat().flatMap(group => group.topics);
+  const known = [...plan.mirrored.map(row => row.source_topic_name), ...others];
+  const isMatched = glob => {
+    const pattern = new RegExp(`^${glob.replace(/[^\w*?]/g, '\\$&').replaceAll('?', '.').replace(/\*+/g, '.*')}$`);
+    return known.some(name => pattern.test(name));
+  };
+  return [...topics, ...excluded.filter(glob => !/[*?]/.test(glob))].filter(glob => !isMatched(glob)).map(unknownTopic);
+}
+
 function linkDialog(selectsAll) {
   openDialog({
     title: selectsAll ? 'Protect a cluster' : 'Create a link',
@@ -109,6 +123,7 @@ function linkDialog(selectsAll) {
           lists.map(([list, globs]) => [`--${list.replace('_', '-')}`, globs.join(',')]), configFlags(all)),
         dryRun: () => send(true),
         review: link => [
+          link.plan && notices('warn', unmatched(link.plan, body.selection)),
           facts([['Source id', link.source_cluster_id], ['Destination id', link.destination_cluster_id]]),
           link.plan && topicPlan(link.plan),
           selectedConfigs(link.selected_configs),

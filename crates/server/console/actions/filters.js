@@ -3,12 +3,12 @@
 
 /** @import { Column, FilterKind, Row } from '../filters.js' */
 /** @import { Config, LinkAddress } from '../types.js' */
-import { get } from '../api.js';
-import { ACL_FILTERS, columnsFor, readFilters, writeFilters } from '../filters.js';
+import { get, getSlowly } from '../api.js';
+import { ACL_FILTERS, TOPIC_FILTERS, columnsFor, readFilters, writeFilters } from '../filters.js';
 import { h, update } from '../ui/dom.js';
 import { count } from '../ui/format.js';
 import { button } from '../ui/widgets.js';
-import { ACL_WARNING, mirrorsAcls } from './create.js';
+import { ACL_WARNING, mirrorsAcls, unknownTopic } from './create.js';
 import { configFlags, field, openDialog } from './dialog.js';
 import { alter, linkCommand } from './links.js';
 
@@ -31,6 +31,25 @@ function editor(kind, columns, values) {
 }
 
 /**
+ * Returns a warning for each new whole name that is no topic of the source.
+ * @param {LinkAddress} at
+ * @param {Row[]} rows
+ * @param {Row[]} stored
+ */
+async function checkTopicNames(at, rows, stored) {
+  const names = rows.filter(row => row.patternType === 'LITERAL' && row.name !== '*' && !stored.some(old => old.name === row.name)).map(row => row.name);
+  if (names.length === 0) return [];
+  try {
+    /** @type {{ topics: { source_topic_name: string }[], more?: number }[]} */
+    const lists = await Promise.all([get(`${at.own}/topics`), getSlowly(`${at.own}/unmirrored-topics`)]);
+    const unknown = names.filter(name => !lists.some(list => list.topics.some(topic => topic.source_topic_name === name)));
+    return lists.some(list => list.more) ? [] : unknown.map(unknownTopic);
+  } catch (error) {
+    return [`The topics' names could not be checked: ${error instanceof Error ? error.message : error}`];
+  }
+}
+
+/**
  * @param {LinkAddress} at
  * @param {FilterKind} kind
  * @param {Config[]} configs The link's configs.
@@ -50,7 +69,10 @@ export function editFilters(at, kind, configs) {
       return {
         about: `The link gets ${count(values.rows.length, `${kind.noun} filter`)}, and their task is ${values.isOn ? 'on' : 'off'}.${deletesAcls ? ` ${ACL_WARNING}` : ''}`,
         command: linkCommand('update', at, configFlags(changes)),
-        dryRun,
+        async dryRun() {
+          const [result, unknown] = await Promise.all([dryRun(), kind === TOPIC_FILTERS ? checkTopicNames(at, values.rows, stored.rows) : []]);
+          return { warnings: [...unknown, ...result?.warnings ?? []] };
+        },
         review,
         confirm: deletesAcls && at.name,
         button: 'Apply',
