@@ -26,8 +26,11 @@ function onlyAtSource({ partition, log_start_offset: start, log_end_offset: end,
   return ranges.filter(range => range.start < range.end);
 }
 
-/** @type {(topic: Deletion) => number} */
-const offsetCount = topic => sum(topic.partitions.flatMap(onlyAtSource).map(({ start, end }) => end - start));
+/**
+ * The node counts the offsets of a failback, a revert, a restore and a rescue. For a failed mirror, it only gives the ranges.
+ * @type {(topic: Deletion) => number}
+ */
+const offsetCount = topic => topic.offsets ?? sum(topic.partitions.flatMap(onlyAtSource).map(({ start, end }) => end - start));
 
 /**
  * Yields the lines of the command line's export format, one response at a time.

@@ -2,7 +2,7 @@
 //
 // `at` holds the link's addresses, and the name of its `source`.
 
-import { path, poll, request } from '../api.js';
+import { getSlowly, path, poll, request } from '../api.js';
 import { h } from '../ui/dom.js';
 import { commandLine, count } from '../ui/format.js';
 import { readiness } from '../ui/readiness.js';
@@ -138,7 +138,7 @@ const reversal = ({ source, cluster }) => ({
     + `Stop its producers on ${source} first. Clients then write to ${cluster}.`,
 });
 
-const asDeletion = row => ({ ...row, partitions: row.source_partitions });
+const asDeletion = row => ({ ...row, offsets: row.messages_truncated, partitions: row.source_partitions });
 const restore = (at, back) => ({
   verb: 'truncate-and-restore', button: 'Delete and restore',
   about: `Each topic is deleted on ${at.source}, and then mirrored again from ${at.cluster}. Clients keep writing to ${at.cluster}.`,
@@ -166,6 +166,20 @@ const failBack = (at, names) => changeDirection(at, names, 'Fail back', [{
   options: [['', `Reverse: keep the topic on ${at.source}`], ['truncate-and-restore', `Restore: delete the topic on ${at.source} and copy it again`]],
 }]);
 
+const DIVERGED = ['FOREIGN_WRITE', 'UNEXPECTED_TRUNCATION', 'DESTINATION_LOG_DIVERGED'];
+export const hasDiverged = mirror => DIVERGED.includes(mirror.mirror_topic_error) && !mirror.set_up_failed;
+
+/** Returns the part of each failed partition that `lockstep mirror export` would save. */
+async function strayRanges(at, { mirror_topic_name: name, mirror_lags: rows }) {
+  const ranges = [];
+  for (const { partition } of rows.filter(row => row.state === 'FAILED')) {
+    const page = await getSlowly(at.own + path`/mirrors/${name}/divergent-records?destination=true&partition=${partition}&offset=0`);
+    const start = page.records[0]?.offset ?? page.next_offset;
+    ranges.push({ partition, log_start_offset: start, mirrored_start_offset: start, mirrored_end_offset: start, log_end_offset: page.end_offset });
+  }
+  return ranges;
+}
+
 export function deleteMirror(at, name) {
   openDialog({
     title: `Delete the mirror ${name}`,
@@ -175,12 +189,23 @@ export function deleteMirror(at, name) {
       const remove = isDryRun => request('DELETE', at.kafka + path`/mirrors/${name}?delete_topic=${deletesTopic}&validate_only=${isDryRun}`);
       return {
         about: `Mirroring ends. The topic ${name} ${deletesTopic ? 'and all its records are deleted' : 'stays'} on ${at.cluster}.`,
-        command: commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
-        dryRun: () => remove(true),
+        command: preview => [
+          preview?.consent?.isNeeded && !preview.consent.discards() && commandLine('mirror', 'export', name, at.flags, '--file', `only-on-${at.cluster}.jsonl`),
+          commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
+        ].filter(Boolean).join(' &&\n'),
+        async dryRun() {
+          const mirror = await remove(true);
+          const partitions = deletesTopic && hasDiverged(mirror) && await strayRanges(at, mirror);
+          return { ...mirror, partitions, consent: partitions ? deletionConsent(at, at.cluster, [{ mirror_topic_name: name, partitions }]) : undefined };
+        },
         review: mirror => notices('warn', mirror.warnings),
         confirm: name,
         button: deletesTopic ? 'Delete mirror and topic' : 'Delete mirror',
-        async run() {
+        async run({ partitions }) {
+          const ends = ranges => ranges.map(range => range.log_end_offset).join();
+          if (partitions && ends(await strayRanges(at, await remove(true))) !== ends(partitions)) {
+            throw Object.assign(new Error('Nothing was deleted, because the topic has grown. Stop its producers, and repeat the dry run.'), { status: 409 });
+          }
           const { error_message } = await remove(false);
           if (error_message) return () => notice('warn', h('strong', 'The mirror is deleted, with a problem.'), h('p', error_message));
           location.hash = at.page;

@@ -1,7 +1,7 @@
 // A mirror topic and its partitions.
 
 import { fixesOf } from '../actions/advice.js';
-import { deleteMirror, mirrorButtons } from '../actions/mirrors.js';
+import { deleteMirror, hasDiverged, mirrorButtons } from '../actions/mirrors.js';
 import { repairMirror } from '../actions/repair.js';
 import { explain, path, poll } from '../api.js';
 import { sourceOf } from '../stage.js';
@@ -11,8 +11,6 @@ import { table } from '../ui/table.js';
 import { card, change, codeBadge, figure, loaded, lossSentence, muted, notices, pageHeader, problemNotices, protectionBadge, riskNotices } from '../ui/widgets.js';
 import { eventTable } from './events.js';
 import { mirrorBadges } from './link-topics.js';
-
-const DIVERGED = ['FOREIGN_WRITE', 'UNEXPECTED_TRUNCATION', 'DESTINATION_LOG_DIVERGED'];
 
 export function topicPage(at, name) {
   const mirror = poll(at.kafka + path`/mirrors/${name}`);
@@ -24,7 +22,7 @@ export function topicPage(at, name) {
     status: fresh && [protectionBadge(fresh.protection.level), mirrorBadges(fresh)],
     subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
       + `status changed ${ago(data.state_time_ms)}`,
-    actions: data && [DIVERGED.includes(data.mirror_topic_error) && !data.set_up_failed && change('operator', 'Repair', () => repairMirror(at, name), 'primary'),
+    actions: data && [hasDiverged(data) && change('operator', 'Repair', () => repairMirror(at, name), 'primary'),
       change('operator', 'Delete', () => deleteMirror(at, name)), link && mirrorButtons({ ...at, source: sourceOf(link) }, [data])],
   });
   return [header, loaded(mirror, row => [
