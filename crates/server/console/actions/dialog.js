@@ -7,13 +7,15 @@
 // - `dryRun()`, if the API has one, which throws if the change is refused, and `review(result)`, which shows its result. An error
 //   can have `details` to show. A result can have a `consent` to deletions, which the user must give. Its
 //   `release()` undoes what the consent has prepared, if the user leaves the review.
+// - `destination`, the name of a cluster that the change needs and that the dry run does not contact.
 // - `confirm`, the text to type if the change cannot be undone, and `button`, the label that applies the change.
 // - `run(result)`, which applies it. It may return a view, which the dialog then shows until it is closed.
 
 import { reloadAll } from '../api.js';
 import { h, redraw, update } from '../ui/dom.js';
 import { sentence } from '../ui/format.js';
-import { button, command, icon, notice, spinner } from '../ui/widgets.js';
+import { button, command, notice, spinner } from '../ui/widgets.js';
+import { destinationObstacle, fleetObstacle, verdict } from './verdict.js';
 
 /** A dialog that shows the loss of a stop repeats its dry run this often. */
 export const ASSESS_EVERY_MS = 5_000;
@@ -119,6 +121,8 @@ function reviewStep(state) {
       mounted: input => input.focus({ preventScroll: true }),
       oninput: ({ target }) => update(state.review, { typed: target.value.trim() }),
     }));
+  const consent = hasPassed && result?.consent?.isNeeded && h('div.consent', result.consent.view());
+  const findings = hasPassed && [fleetObstacle(), plan.destination && destinationObstacle(plan.destination), plan.review?.(result)];
   const body = [
     h('p', plan.about),
     step === 'checking' && spinner('Running the dry run…'),
@@ -126,10 +130,9 @@ function reviewStep(state) {
       h('p.lines', sentence(error.message)),
       step === 'failed' && !(error.status < 500) && h('p', 'The change may have been applied. Check before you repeat it.')),
     error?.details && h('div.stack', error.details),
-    hasPassed && h('div.stack', plan.dryRun && h('p.passed', icon('good'), h('strong', 'Dry run passed.'), ' Nothing has changed yet.'), plan.review?.(result)),
+    hasPassed && h('div.review', plan.dryRun && verdict([findings, consent]), findings),
     h('div.field', h('span', 'The same on the command line'), command(typeof plan.command === 'function' ? plan.command(result) : plan.command)),
   ];
-  const consent = hasPassed && result?.consent?.isNeeded && h('div.consent', result.consent.view());
   const back = state.action.fields ? button('Back', () => leaveReview(state)) : button('Cancel', dismiss);
   const apply = h('button', { type: 'submit', class: plan.confirm ? 'danger solid' : 'primary', disabled: !canRun(state.review) }, plan.button);
   return [body, [step === 'running' ? spinner('Applying…') : back, error ? button('Repeat the dry run', () => startReview(state)) : apply], [consent, confirmation]];

@@ -55,11 +55,12 @@ export function deleteLink(at) {
       return {
         about: `Deletes the link. Its topics stay on ${at.cluster}.`,
         command: linkCommand('delete', at, force && '--failover-mirrors'),
+        destination: force && at.cluster,
         dryRun: () => send(true),
         review(link) {
           // The loss stays current while the dialog is open.
-          const { fresh, error } = force ? poll(at.kafka, ASSESS_EVERY_MS) : {};
-          return [(fresh || error) && assessment(fresh?.protection, true), notices('warn', link.warnings)];
+          const { data: latest = link, error } = force ? poll(at.kafka, ASSESS_EVERY_MS) : {};
+          return [force && assessment(error ? null : latest.protection, true), notices('warn', link.warnings)];
         },
         confirm: at.name,
         button: 'Delete link',

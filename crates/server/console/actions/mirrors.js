@@ -6,10 +6,11 @@ import { getSlowly, path, poll, request } from '../api.js';
 import { h } from '../ui/dom.js';
 import { commandLine, count } from '../ui/format.js';
 import { readiness } from '../ui/readiness.js';
-import { assessment, change, notice, notices } from '../ui/widgets.js';
+import { assessment, change, notice, notices, obstacle } from '../ui/widgets.js';
 import { PLAN_TIMEOUT_MS, deletionConsent } from './deletions.js';
 import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
+import { noLongerPasses } from './verdict.js';
 
 /** The node takes 1,000 topics in one request. Fewer keep a request well within its time limit. */
 const TOPICS_PER_REQUEST = 500;
@@ -67,6 +68,7 @@ function planFor(at, names, { verb, route = verb, query = '', flags, askConsent,
   const assess = () => request('POST', target(true), isPattern ? { mirror_topic_name_pattern: '.*' } : { mirror_topic_names: names });
   return {
     ...rest,
+    destination: verb !== 'pause' && !query.includes('&cancel=') && at.cluster,
     command: preview => commandLine('mirror', verb, isPattern ? ['--pattern', '.*'] : names, at.flags, flags,
       preview?.consent?.isNeeded && (preview.consent.discards() ? '--discard' : ['--export', `only-on-${at.source}.jsonl`])),
     confirm: isFinal && (names.length === 1 ? names[0] : at.name),
@@ -87,7 +89,8 @@ function planFor(at, names, { verb, route = verb, query = '', flags, askConsent,
       const latest = isAssessed && poll(target(true), ASSESS_EVERY_MS, assess);
       const protection = latest && !latest.error && (latest.data ?? preview).protection;
       const warnings = notices('warn', [...new Set(preview.data.flatMap(row => row.warnings ?? []))]);
-      return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection, verb === 'failover'), review?.(protection)];
+      return [latest?.error && noLongerPasses(latest.error), refusals(preview.data, 'Will be left out', obstacle), warnings,
+        isAssessed && assessment(protection, verb === 'failover'), review?.(protection)];
     },
     async run({ data: preview, consent }) {
       const history = preview.some(row => row.deletes_skipped_history) && { delete_skipped_history: true };
@@ -193,6 +196,7 @@ export function deleteMirror(at, name) {
           preview?.consent?.isNeeded && !preview.consent.discards() && commandLine('mirror', 'export', name, at.flags, '--file', `only-on-${at.cluster}.jsonl`),
           commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
         ].filter(Boolean).join(' &&\n'),
+        destination: deletesTopic && at.cluster,
         async dryRun() {
           const mirror = await remove(true);
           const partitions = deletesTopic && hasDiverged(mirror) && await strayRanges(at, mirror);

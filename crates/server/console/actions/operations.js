@@ -2,7 +2,7 @@
 // Fails over, promotes, fails back and reverts a link. Each is one request, after which the link's page shows the progress.
 
 /** @import { Link, Operation } from '../types.js' */
-import { linkAt, poll, request } from '../api.js';
+import { linkAt, poll, pollFleet, request } from '../api.js';
 import { sourceOf } from '../stage.js';
 import { count, sum } from '../ui/format.js';
 import { outcomes, topicGroups, totalLine } from '../ui/operation.js';
@@ -11,6 +11,7 @@ import { assessment, facts, notices } from '../ui/widgets.js';
 import { PLAN_TIMEOUT_MS, deletionConsent } from './deletions.js';
 import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { linkCommand } from './links.js';
+import { noLongerPasses } from './verdict.js';
 
 /** @typedef {{ wave?: string, blockWrites?: boolean, staysOpen?: boolean, blockSeconds?: string, reverse?: boolean, skipHistory?: boolean, back?: string, skip?: string, revive?: string }} Options */
 
@@ -76,7 +77,11 @@ function afterwards({ operation, outcomes: groups, source_cluster: source, desti
 }
 
 /** @param {Operation} row */
-const unusualWarnings = ({ warnings, routine = [] }) => warnings.filter(text => !routine.includes(text));
+function unusualWarnings({ warnings, routine = [] }) {
+  // Every dialog shows a lost majority as an obstacle.
+  const lost = pollFleet().fresh?.lost_majority;
+  return warnings.filter(text => !routine.includes(text) && !(lost && text.startsWith(lost.message)));
+}
 /** @param {Operation} row */
 const routineWarnings = ({ warnings, routine = [] }) => warnings.filter(text => routine.includes(text));
 
@@ -96,6 +101,7 @@ export function failOverLink(link) {
     plan: () => ({
       about: `The mirrors become ordinary topics on ${at.cluster}. Stop the clients before you change their address, or they can skip or double records.`,
       command: linkCommand('failover', at),
+      destination: at.cluster,
       dryRun,
       /** @param {Operation} row */
       review(row) {
@@ -103,7 +109,7 @@ export function failOverLink(link) {
         const { data: latest = row, error } = poll(`${at.own}/operation:failover`, ASSESS_EVERY_MS, dryRun);
         const protection = error ? null : latest.protection;
         const notes = [...protection?.notes ?? [], ...routineWarnings(latest)];
-        return [notices('warn', unusualWarnings(latest)), assessment(protection && { ...protection, notes }, true),
+        return [error && noLongerPasses(error), notices('warn', unusualWarnings(latest)), assessment(protection && { ...protection, notes }, true),
           readiness(`${at.own}/doctor`, protection), topicGroups(latest)];
       },
       confirm: at.name,
@@ -147,12 +153,13 @@ export function promoteLink(link, values) {
         command: linkCommand('promote', at, topics && ['--topics', topics.join(',')],
           block_writes !== undefined && (block_writes ? '--block-writes' : '--block-writes=false'), block_timeout_ms !== undefined && ['--block-timeout', `${blockSeconds}s`],
           reverse && '--reverse', back_link && ['--back-link', back_link], skipFlag(skip_topics)),
+        destination: at.cluster,
         dryRun,
         /** @param {Operation} row */
         review(row) {
           // The plan stays current while the dialog is open.
           const { data: latest = row, error } = poll(`${at.own}/operation:promote`, ASSESS_EVERY_MS, dryRun);
-          if (error) return [notices('bad', [`The dry run no longer passes. ${error.message}`]), error.details];
+          if (error) return [noLongerPasses(error), error.details];
           return [assessment(latest.protection), planView(latest, afterwards(latest))];
         },
         confirm: at.name,

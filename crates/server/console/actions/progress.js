@@ -13,9 +13,9 @@ const EVERY_MS = 1_000;
 const hasFinishedStop = topic => topic?.mirror_status === 'STOPPED' && topic.health === 'OFF';
 
 /** Lists the rows of a response that have an error. */
-export function refusals(rows, heading) {
+export function refusals(rows, heading, frame = (...content) => notice('warn', content)) {
   const refused = rows.filter(row => row.error_code != null);
-  return refused.length > 0 && notice('warn', h('strong', `${heading}: ${count(refused.length, 'topic')}`),
+  return refused.length > 0 && frame(h('strong', `${heading}: ${count(refused.length, 'topic')}`),
     refused.slice(0, LISTED_MAX).map(row => h('p', `${row.mirror_topic_name}: ${readable(row.error_message)}`)),
     refused.length > LISTED_MAX && h('p', `And ${number(refused.length - LISTED_MAX)} more.`));
 }

@@ -4,7 +4,7 @@
 /** @import { LinkAddress } from '../types.js' */
 import { path, request } from '../api.js';
 import { commandLine, number } from '../ui/format.js';
-import { notices } from '../ui/widgets.js';
+import { notice, notices, obstacle } from '../ui/widgets.js';
 import { deletionConsent } from './deletions.js';
 import { openDialog } from './dialog.js';
 
@@ -40,8 +40,8 @@ export function repairMirror(at, name) {
         return { partitions, consent: deletionConsent(at, at.cluster, [{ mirror_topic_name: name, partitions: ready }]) };
       },
       /** @param {Preview} preview */
-      review: ({ partitions }) => notices('warn', partitions.map(row => (isReady(row)
-        ? `After a failover, partition ${row.partition} will lack all offsets below ${number(row.log_end_offset)}.` : waits(row)))),
+      review: ({ partitions }) => partitions.map(row => (isReady(row)
+        ? notice('warn', `After a failover, partition ${row.partition} will lack all offsets below ${number(row.log_end_offset)}.`) : obstacle(waits(row)))),
       confirm: name,
       button: 'Repair',
       /** @param {Preview} preview */

@@ -5,8 +5,8 @@
 import { get, poll, request } from '../api.js';
 import { sourceOf } from '../stage.js';
 import { h } from '../ui/dom.js';
-import { count, dateTime, number, readable, words } from '../ui/format.js';
-import { badge, facts, notices } from '../ui/widgets.js';
+import { count, dateTime, number, readable, sentence, words } from '../ui/format.js';
+import { badge, facts, notices, obstacle } from '../ui/widgets.js';
 import { PLAN_TIMEOUT_MS, deletionConsent } from './deletions.js';
 import { openDialog } from './dialog.js';
 import { linkCommand } from './links.js';
@@ -25,7 +25,7 @@ const ROWS_MAX = 20;
 function view({ topics, groups, positions_at_ms: at, warnings, obstacles }) {
   const byUrgency = [...topics].sort((one, other) => Number(one.state === 'DONE') - Number(other.state === 'DONE'));
   const hidden = Math.max(topics.length - ROWS_MAX, 0) + Math.max(groups.length - ROWS_MAX, 0);
-  return [notices('warn', [...obstacles, ...warnings]), facts([
+  return [obstacles.map(text => obstacle(sentence(text))), notices('warn', warnings), facts([
     ...byUrgency.slice(0, ROWS_MAX).map(({ source_topic_name: name, state, detail, regained_offsets: regained }) =>
       [name, `${words(state)}: ${readable(detail)}${regained === undefined ? '' : `. It regains ${count(regained, 'offset')}`}`]),
     at !== undefined && ['Positions of', dateTime(at)],

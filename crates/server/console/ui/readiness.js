@@ -5,7 +5,7 @@
 import { explain, getSlowly, poll } from '../api.js';
 import { h } from './dom.js';
 import { sentence, tone, words } from './format.js';
-import { notice, spinner } from './widgets.js';
+import { notice, obstacle, spinner } from './widgets.js';
 
 /**
  * A check makes every node contact the brokers, so it runs once and then only on request.
@@ -19,7 +19,8 @@ export const pollDoctor = target => poll(target, Infinity, getSlowly);
  */
 export function forecast({ readiness: state, obstacles, remarks }, shown = []) {
   const texts = [...obstacles, ...remarks.filter(text => !shown.some(risk => risk.message === text))];
-  return notice(state === 'READY' ? 'plain' : tone(state), h('strong', explain('readiness', state)?.meaning ?? words(state)), texts.map(text => h('p', `${sentence(text)}.`)));
+  const content = [h('strong', explain('readiness', state)?.meaning ?? words(state)), texts.map(text => h('p', `${sentence(text)}.`))];
+  return state === 'BLOCKED' ? obstacle(content) : notice(state === 'READY' ? 'plain' : tone(state), content);
 }
 
 /**

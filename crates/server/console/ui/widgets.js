@@ -62,6 +62,8 @@ export function notice(kind, ...content) {
   return h(`div.notice.${kind}`, { role: kind === 'bad' ? 'alert' : null }, icon(symbol), h('div', content));
 }
 
+/** A notice that stands in the way of a change. A dialog shows it first, and its dry run then does not pass. */
+export const obstacle = (...content) => h('div.obstacle', notice('bad', ...content));
 export const notices = (kind, texts) => (texts ?? []).filter(Boolean).map(text => notice(kind, sentence(text)));
 export const empty = (title, text, action) => h('div.empty', icon('empty'), h('h3', title), h('p', text), action);
 export const spinner = text => h('p.working', { role: 'status' }, h('span.spinner'), text);

@@ -44,6 +44,7 @@ const FILES: &[(&str, &str)] = files![
     "actions/repair.js",
     "actions/rescue.js",
     "actions/progress.js",
+    "actions/verdict.js",
     "api.js",
     "filters.js",
     "icon.svg",
