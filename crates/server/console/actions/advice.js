@@ -49,7 +49,7 @@ const STEPS = {
   'link failover': { step: ({ link }) => ({ label: 'Fail over link', open: () => failOverLink(link), fits: runningCount(link) > 0 }) },
   'link failback': { step: ({ link }) => ({ label: 'Fail back link', open: () => failBackLink(link), fits: stoppedCount(link) > 0 }) },
   'link revert': { step: ({ link }) => ({ label: 'Revert link', open: () => revertLink(link), fits: stoppedCount(link) > 0 }) },
-  'link rescue': { flags: ['topics'], step: ({ link }) => ({ label: 'Rescue', open: () => rescueLink(link) }) },
+  'link rescue': { flags: ['topics'], step: ({ link, flags }) => ({ label: 'Rescue', open: () => rescueLink(link, flags.get('topics')) }) },
   'link promote': {
     flags: ['block-writes', 'reverse', 'cancel'],
     step({ link, flags }) {
@@ -67,7 +67,10 @@ const STEPS = {
   },
   'mirror create': { step: ({ at, topic }) => ({ label: `Mirror ${topic || 'a topic'}`, open: () => createMirror(at, topic) }) },
   'mirror describe': { step: ({ at, topic }) => ({ label: topic || 'Topics', page: `${at.page}/topics${topic && path`/${topic}`}` }) },
-  'mirror delete': { step: onTopic('Delete', (at, [name]) => deleteMirror(at, name)) },
+  'mirror delete': {
+    flags: ['delete-topic'],
+    step: subject => onTopic('Delete', (at, [name]) => deleteMirror(at, name, subject.flags.has('delete-topic')))(subject),
+  },
   'mirror repair': { step: onTopic('Repair', (at, [name]) => repairMirror(at, name)) },
   'mirror resume': { step: onTopic('Resume', resume) },
   'mirror promote': { step: onTopic('Promote', promote) },

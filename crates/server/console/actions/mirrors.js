@@ -183,9 +183,10 @@ async function strayRanges(at, { mirror_topic_name: name, mirror_lags: rows }) {
   return ranges;
 }
 
-export function deleteMirror(at, name) {
+export function deleteMirror(at, name, withTopic = false) {
   openDialog({
     title: `Delete the mirror ${name}`,
+    values: { deletesTopic: withTopic },
     fields: () => [{ name: 'deletesTopic', type: 'checkbox', label: `Also delete the topic and all its records on ${at.cluster}`,
       hint: 'Without this, the topic stays as it is.' }],
     plan({ deletesTopic = false }) {

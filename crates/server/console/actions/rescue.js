@@ -35,13 +35,17 @@ function view({ topics, groups, positions_at_ms: at, warnings, obstacles }) {
   ])];
 }
 
-/** @param {Link} link */
-export function rescueLink(link) {
+/**
+ * @param {Link} link
+ * @param {string} [selected] The initial topics of the form.
+ */
+export function rescueLink(link, selected) {
   const [at, source] = [addressOf(link), sourceOf(link)];
   const target = `${at.own}/rescue`;
   /** @typedef {{ row: Rescue, consent: ReturnType<typeof deletionConsent> }} Preview */
   openDialog({
     title: `Rescue: bring topics or groups back to ${source}`,
+    values: { topics: selected },
     fields: () => [
       { name: 'topics', label: 'Topics (optional)', hint: 'Source topics or globs, separated by commas. * selects every deleted or emptied topic.' },
       { name: 'groups', label: 'Groups (optional)', hint: 'They get the positions that they have lost, or those of the time below.' },

@@ -11,9 +11,10 @@ import { table } from '../ui/table.js';
 import { change, codeBadge, empty, figure, loaded, muted } from '../ui/widgets.js';
 import { filterSection } from './link-filters.js';
 
-/** Shows the status, and the health too if it needs attention and says something else. */
+/** Shows the status, and the health too if it needs attention and says something else. Such a health replaces a green status. */
 export const mirrorBadges = ({ mirror_status, health }) =>
-  h('span.badges', codeBadge('mirror state', mirror_status), needsAttention(health) && health !== mirror_status && codeBadge('health', health));
+  h('span.badges', !(mirror_status === 'ACTIVE' && needsAttention(health)) && codeBadge('mirror state', mirror_status),
+    needsAttention(health) && health !== mirror_status && codeBadge('health', health));
 
 export const topicsTab = (at, link, topics) => [mirrorTable(at, link, topics), filterSection(at, link, TOPIC_FILTERS)];
 export const unmirroredTab = (at, link) => [unmirroredTable(at), filterSection(at, link, TOPIC_FILTERS)];

@@ -1,6 +1,6 @@
 // A mirror topic and its partitions.
 
-import { fixesOf } from '../actions/advice.js';
+import { advice, fixesOf } from '../actions/advice.js';
 import { deleteMirror, hasDiverged, mirrorButtons } from '../actions/mirrors.js';
 import { repairMirror } from '../actions/repair.js';
 import { explain, path, poll } from '../api.js';
@@ -8,40 +8,51 @@ import { sourceOf } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { ago, clock, count, duration, number, sentence, tone, withAge } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { card, change, codeBadge, figure, loaded, lossSentence, muted, notices, pageHeader, problemNotices, protectionBadge, riskNotices } from '../ui/widgets.js';
+import { badge, card, change, codeBadge, figure, loaded, lossSentence, muted, notice, notices, pageHeader, problemNotices, protectionBadge, riskNotices } from '../ui/widgets.js';
 import { eventTable } from './events.js';
 import { mirrorBadges } from './link-topics.js';
 
 export function topicPage(at, name) {
   const mirror = poll(at.kafka + path`/mirrors/${name}`);
-  const link = poll(at.kafka, 10_000).data;
+  const link = poll(at.kafka, 3_000).data;
   const { data, fresh } = mirror;
+  // The link no longer counts the mirror of a deleted topic, although the mirror's own row stays failed and at risk.
+  const isCopy = data?.mirror_topic_error.startsWith('SOURCE_TOPIC_') && link?.topic_names.includes(name) === false;
   const header = pageHeader({
     trail: [['Overview', '#/'], [at.name, at.page]],
     title: name,
-    status: fresh && [protectionBadge(fresh.protection.level), mirrorBadges(fresh)],
+    status: fresh && (isCopy ? badge('OFF', 'Deleted at the source') : [protectionBadge(fresh.protection.level), mirrorBadges(fresh)]),
     subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
       + `status changed ${ago(data.state_time_ms)}`,
     actions: data && [hasDiverged(data) && change('operator', 'Repair', () => repairMirror(at, name), 'primary'),
       change('operator', 'Delete', () => deleteMirror(at, name)), link && mirrorButtons({ ...at, source: sourceOf(link) }, [data])],
   });
   return [header, loaded(mirror, row => [
-    row.mirror_status !== 'STOPPED' && [h('section.card.recovery', lossSentence(fresh?.protection)), problemNotices(row, fixesOf(link))],
-    remarks(row),
-    card('Partitions', partitionTable(row)),
+    isCopy ? copyNotices(link, name) : [
+      row.mirror_status !== 'STOPPED' && [h('section.card.recovery', lossSentence(fresh?.protection)), problemNotices(row, fixesOf(link))],
+      remarks(row, link),
+      card('Partitions', partitionTable(row)),
+    ],
     card('Events', eventTable({ cluster: at.cluster, link: at.name, topic: name })),
   ])];
 }
 
-function remarks(mirror) {
+function copyNotices(link, name) {
+  const risks = link.protection.risks.filter(risk => risk.topics.includes(name));
+  return risks.length > 0 ? riskNotices({ risks }, fixesOf(link))
+    : notice('plain', 'The source has deleted the topic, and the destination keeps the records that were mirrored until then.');
+}
+
+function remarks(mirror, link) {
   const result = mirror.stop_result;
   const { notes = [] } = mirror.protection;
   const hasFailed = mirror.mirror_topic_error !== 'NO_ERROR' && !mirror.set_up_failed && mirror.mirror_status === 'FAILED';
   const isExplained = mirror.waiting_for && mirror.health_reason?.includes(mirror.waiting_for);
+  const fix = hasFailed && explain('mirror error', mirror.mirror_topic_error)?.fix.replace(/\b(TOPIC|LINK)\b/g, word => (word === 'LINK' ? mirror.link_name : mirror.mirror_topic_name));
   return h('div.stack',
     notices(result?.complete ? 'good' : 'warn', [result && withAge(result.summary, mirror.protection.loss)]),
     notices(tone(mirror.health), [mirror.mirror_status === 'STOPPED' && mirror.health_reason]),
-    notices('plain', [hasFailed && explain('mirror error', mirror.mirror_topic_error)?.fix]),
+    fix && notice('plain', advice(fix, link)),
     notices('busy', [mirror.waiting_for && !isExplained && `Waits for: ${mirror.waiting_for}`]),
     notices('bad', mirror.mirror_state_transition_errors.map(error => error.error_message).filter(text => !notes.includes(text) && text !== mirror.health_reason)),
     riskNotices({ risks: [], notes }),
