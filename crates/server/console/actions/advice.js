@@ -27,6 +27,8 @@ const FLAG = / --([a-z-]+)(?: (\w[\w.=-]*)| '([^'\n]*)')?/g;
 /** A command with shell variables or with more than one name does not match. */
 const SYNTAX = new RegExp(`^lockstep (doctor|link task list|link configuration list|(?:link|mirror) [a-z-]+)(?: (\\w[\\w.-]*))?((?:${FLAG.source})*)$`);
 const PLACEHOLDER = /\b(TOPIC|GROUP|NAMES?|KEY|FILE)\b/;
+/** The dialogs of these two commands ask for the open value themselves. */
+const ASKED = /(?<=^lockstep mirror repair .*) --export FILE\b|(?<=^lockstep link rescue .*) --topics TOPIC\b/;
 /** These flags name the subject, or ask for what every dialog does. */
 const COMMON_FLAGS = ['link', 'cluster', 'wait', 'dry-run'];
 const LINKS_EVERY_MS = 10_000;
@@ -111,7 +113,7 @@ function findLink(name, cluster, shown) {
  */
 function stepOf(line, shown) {
   if (line === 'lockstep node list') return { label: 'Fleet', page: '#/fleet' };
-  const [, verb = '', name = '', rest = ''] = line.match(SYNTAX) ?? [];
+  const [, verb = '', name = '', rest = ''] = line.replace(ASKED, '').match(SYNTAX) ?? [];
   const pairs = [...rest.matchAll(FLAG)];
   const flags = new Map(pairs.map(([, flag, plain, quoted]) => [flag, plain ?? quoted ?? '']));
   const entry = STEPS[verb];
