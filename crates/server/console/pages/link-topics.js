@@ -17,7 +17,7 @@ export const mirrorBadges = ({ mirror_status, health }) =>
     needsAttention(health) && health !== mirror_status && codeBadge('health', health));
 
 export const topicsTab = (at, link, topics) => [mirrorTable(at, link, topics), filterSection(at, link, TOPIC_FILTERS)];
-export const unmirroredTab = (at, link) => [unmirroredTable(at), filterSection(at, link, TOPIC_FILTERS)];
+export const unmirroredTab = (at, link, topics) => [unmirroredTable(at, topics), filterSection(at, link, TOPIC_FILTERS)];
 
 function mirrorTable(at, link, topics) {
   const alarm = topic => (needsAttention(topic.health) ? urgency(topic.health) : 0);
@@ -38,8 +38,10 @@ function mirrorTable(at, link, topics) {
     const { destination_cluster, link_name } = link.successor;
     return empty('The direction is reversed', 'The reverse link has the mirror topics.', h('a', { href: linkAt(destination_cluster, link_name).page }, link_name));
   }
+  const createsMirrors = !link.auto_create_ended && link.tasks.some(task => task.task_name === 'AutoCreateMirror' && task.state === 'ACTIVE');
   return loaded(topics, data => (data.topics.length === 0
-    ? empty('No mirror topics yet', 'A mirror topic is an exact copy of a source topic, with the same offsets.',
+    ? empty('No mirror topics yet', createsMirrors ? 'The link creates a mirror for each topic that its filters select. They appear here within seconds.'
+      : 'A mirror topic is an exact copy of a source topic, with the same offsets.',
       h('a', { href: `${at.page}/unmirrored` }, 'Choose from the topics of the source'))
     : [remarks.lines, table('topics', {
       rows: data.topics.toSorted((a, b) => alarm(b) - alarm(a)),
@@ -56,8 +58,12 @@ function mirrorTable(at, link, topics) {
     })]));
 }
 
-function unmirroredTable(at) {
-  return loaded(poll(`${at.own}/unmirrored-topics`, 30_000, getSlowly), ({ topics, more }) => (topics.length === 0
+function unmirroredTable(at, mirrors) {
+  const list = poll(`${at.own}/unmirrored-topics`, 30_000, getSlowly);
+  // The node asks the brokers for this list, so it is older than that of the mirrors.
+  const active = new Set(mirrors.data?.topics.filter(topic => topic.mirror_status === 'ACTIVE').map(topic => topic.source_topic_name));
+  const current = view => ({ topics, more }) => view({ topics: topics.filter(topic => !active.has(topic.source_topic_name)), more });
+  return loaded(list, current(({ topics, more }) => (topics.length === 0
     ? empty('Every topic is mirrored', 'The source lists no other topic that Lockstep may see.')
     : table('topics without a mirror', {
       rows: topics,
@@ -68,5 +74,5 @@ function unmirroredTable(at) {
         { title: 'Reason', style: 'text', cell: topic => muted(sentence(topic.reason)) },
         { title: 'Action', style: 'number', cell: topic => !topic.reversed && change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
       ],
-    })));
+    }))));
 }

@@ -4,7 +4,7 @@ import { fixesOf } from '../actions/advice.js';
 import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
 import { rescueCard } from '../actions/rescue.js';
-import { linkAt, poll } from '../api.js';
+import { linkAt, poll, reload } from '../api.js';
 import { runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -37,6 +37,8 @@ const TABS = [
 /** Each tab gets the link's addresses, the link, and the poll of its topics. */
 export function linkPage(at, tab = 'topics') {
   const [link, topics, history] = [poll(`${at.kafka}?include_tasks=true`, 3_000), poll(`${at.own}/topics`), poll(`${at.own}/history`, 5_000)];
+  // The link's row would otherwise say for some seconds that there is no mirror, above a list of mirrors.
+  if (link.fresh?.topic_names.length === 0 && topics.fresh?.topics.length > 0 && link.at < topics.at && !link.isLoading) reload(link);
   const [current, , view] = TABS.find(([name]) => name === tab) ?? TABS[0];
   const described = { ...at, source: link.data && sourceOf(link.data), topicCount: topics.data?.topics.length };
   const successor = link.data && pollSuccessor(link.data);
