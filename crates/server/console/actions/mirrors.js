@@ -171,6 +171,7 @@ const failBack = (at, names) => changeDirection(at, names, 'Fail back', [{
 
 const DIVERGED = ['FOREIGN_WRITE', 'UNEXPECTED_TRUNCATION', 'DESTINATION_LOG_DIVERGED'];
 export const hasDiverged = mirror => DIVERGED.includes(mirror.mirror_topic_error) && !mirror.set_up_failed;
+export const hasLostSource = mirror => mirror.mirror_topic_error.startsWith('SOURCE_TOPIC_') && !mirror.set_up_failed;
 
 /** Returns the part of each failed partition that `lockstep mirror export` would save. */
 async function strayRanges(at, { mirror_topic_name: name, mirror_lags: rows }) {
@@ -200,7 +201,7 @@ export function deleteMirror(at, name, withTopic = false) {
         destination: deletesTopic && at.cluster,
         async dryRun() {
           const mirror = await remove(true);
-          const partitions = deletesTopic && hasDiverged(mirror) && await strayRanges(at, mirror);
+          const partitions = deletesTopic && (hasDiverged(mirror) || hasLostSource(mirror)) && await strayRanges(at, mirror);
           return { ...mirror, partitions, consent: partitions ? deletionConsent(at, at.cluster, [{ mirror_topic_name: name, partitions }]) : undefined };
         },
         review: mirror => notices('warn', mirror.warnings),

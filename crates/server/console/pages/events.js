@@ -57,7 +57,7 @@ export function eventTable(filter) {
         { title: 'Event', style: 'main', cell: event => [words(event.kind), h('p.reason', reason(event))] },
         !filter.topic && { title: 'Subject', cell: subject },
         { title: 'New status', cell: event => newStatus(event) && badge(newStatus(event)) },
-        { title: 'By', cell: author },
+        { title: 'By', cell: event => h('span.unbroken', author(event)) },
         { title: 'Time', style: 'number', cell: event => muted(dateTime(event.time_ms)) },
       ].filter(Boolean),
     }),

@@ -1,7 +1,7 @@
 // A mirror topic and its partitions.
 
 import { advice, fixesOf } from '../actions/advice.js';
-import { deleteMirror, hasDiverged, mirrorButtons } from '../actions/mirrors.js';
+import { deleteMirror, hasDiverged, hasLostSource, mirrorButtons } from '../actions/mirrors.js';
 import { repairMirror } from '../actions/repair.js';
 import { explain, path, poll } from '../api.js';
 import { sourceOf } from '../stage.js';
@@ -17,7 +17,7 @@ export function topicPage(at, name) {
   const link = poll(at.kafka, 3_000).data;
   const { data, fresh } = mirror;
   // The link no longer counts the mirror of a deleted topic, although the mirror's own row stays failed and at risk.
-  const isCopy = data?.mirror_topic_error.startsWith('SOURCE_TOPIC_') && link?.topic_names.includes(name) === false;
+  const isCopy = data && hasLostSource(data) && link?.topic_names.includes(name) === false;
   const header = pageHeader({
     trail: [['Overview', '#/'], [at.name, at.page]],
     title: name,
