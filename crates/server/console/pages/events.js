@@ -42,7 +42,7 @@ export function eventTable(filter) {
   const hasOlder = Boolean(newest.data?.metadata.next);
   // The node does not search texts, so the text filter needs every event that the fleet keeps.
   const all = hasOlder && state.filter.trim() !== '' && poll(target, ALL_EVERY_MS, getAll);
-  const choice = h('select', { name: 'kind', 'aria-label': 'Kind of event', onchange: ({ target: { value } }) => arrangeBy(state, { kind: value, page: 0 }) },
+  const choice = h('select', { key: state, name: 'kind', 'aria-label': 'Kind of event', onchange: ({ target: { value } }) => arrangeBy(state, { kind: value, page: 0 }) },
     ['', ...KINDS].map(value => h('option', { value, selected: value === kind }, value ? words(value) : 'All kinds')));
   const extent = all ? !all.data && !all.error && spinner('Searching the older events…') : hasOlder && muted(`The newest ${EVENTS_MAX} events`);
   const none = empty('No events', kind ? 'The fleet keeps no event of this kind.' : 'Changes will appear here.');
