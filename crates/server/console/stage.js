@@ -13,6 +13,12 @@ export const runningCount = link => link.topic_names.length - stoppedCount(link)
 export const isSourceDown = link => link.link_state === 'UNAVAILABLE' && runningCount(link) > 0
   && [link, ...link.health_counts].some(row => row.health === 'SOURCE_UNAVAILABLE');
 /**
+ * Returns true for a new link whose filters select topics, until the first of them has a mirror.
+ * @param {Link} link
+ */
+export const awaitsMirrors = link => link.topic_names.length === 0 && !link.operation && !link.protection.standby_for
+  && link.tasks.some(task => task.task_name === 'AutoCreateMirror' && ['ACTIVE', 'UNKNOWN'].includes(task.state));
+/**
  * Returns the risks that say to which cluster the clients of running mirrors have moved with another link.
  * @param {Link} link
  */

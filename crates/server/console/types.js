@@ -6,7 +6,7 @@
  * @typedef {{ name: string, value: string | null }} Config
  * @typedef {{ kind: string, code: string, severity: string, message: string, fix: string, topic_count: number }} Risk
  * @typedef {{ state: string, age_ms?: number, cause?: string }} Aspect
- * @typedef {{ level: string, aspects?: Record<string, Aspect>, risks: Risk[], notes?: string[], schemas?: SchemaSync }} Protection
+ * @typedef {{ level: string, aspects?: Record<string, Aspect>, risks: Risk[], notes?: string[], standby_for?: string, schemas?: SchemaSync }} Protection
  * @typedef {{ kind: string, subject: string, version: number | null, id: number | null, detail: string }} SchemaConflict
  * @typedef {{ task_name: string, state: string, errors: { error_message: string }[], remarks?: string[] }} Task
  * @typedef {{ outcome: string, message: string, topics: string[] }} OutcomeGroup

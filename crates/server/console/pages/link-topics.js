@@ -4,6 +4,7 @@ import { createMirror } from '../actions/create.js';
 import { mirrorButtons } from '../actions/mirrors.js';
 import { getSlowly, linkAt, path, poll } from '../api.js';
 import { TOPIC_FILTERS } from '../filters.js';
+import { awaitsMirrors } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { count, duration, needsAttention, number, sentence, urgency } from '../ui/format.js';
 import { shareRemarks } from '../ui/remarks.js';
@@ -38,9 +39,8 @@ function mirrorTable(at, link, topics) {
     const { destination_cluster, link_name } = link.successor;
     return empty('The direction is reversed', 'The reverse link has the mirror topics.', h('a', { href: linkAt(destination_cluster, link_name).page }, link_name));
   }
-  const createsMirrors = !link.auto_create_ended && link.tasks.some(task => task.task_name === 'AutoCreateMirror' && task.state === 'ACTIVE');
   return loaded(topics, data => (data.topics.length === 0
-    ? empty('No mirror topics yet', createsMirrors ? 'The link creates a mirror for each topic that its filters select. They appear here within seconds.'
+    ? empty('No mirror topics yet', awaitsMirrors(link) ? 'The link creates a mirror for each topic that its filters select.'
       : 'A mirror topic is an exact copy of a source topic, with the same offsets.',
       h('a', { href: `${at.page}/unmirrored` }, 'Choose from the topics of the source'))
     : [remarks.lines, table('topics', {

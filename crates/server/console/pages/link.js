@@ -4,8 +4,8 @@ import { fixesOf } from '../actions/advice.js';
 import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
 import { rescueCard } from '../actions/rescue.js';
-import { linkAt, poll, reload } from '../api.js';
-import { runningCount, sourceOf, successorOf } from '../stage.js';
+import { linkAt, poll } from '../api.js';
+import { awaitsMirrors, runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { compact, count, dateTime, duration, rate, readable, sentence } from '../ui/format.js';
@@ -37,8 +37,6 @@ const TABS = [
 /** Each tab gets the link's addresses, the link, and the poll of its topics. */
 export function linkPage(at, tab = 'topics') {
   const [link, topics, history] = [poll(`${at.kafka}?include_tasks=true`, 3_000), poll(`${at.own}/topics`), poll(`${at.own}/history`, 5_000)];
-  // The link's row would otherwise say for some seconds that there is no mirror, above a list of mirrors.
-  if (link.fresh?.topic_names.length === 0 && topics.fresh?.topics.length > 0 && link.at < topics.at && !link.isLoading) reload(link);
   const [current, , view] = TABS.find(([name]) => name === tab) ?? TABS[0];
   const described = { ...at, source: link.data && sourceOf(link.data), topicCount: topics.data?.topics.length };
   const successor = link.data && pollSuccessor(link.data);
@@ -57,7 +55,7 @@ export function linkPage(at, tab = 'topics') {
   const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
-    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection),
+    h('section.card.recovery', headline(link.fresh), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection),
       lastSwitch(row.last_switch)),
     copyCard(link.fresh?.copy_progress),
     operationCard(row),
@@ -67,6 +65,10 @@ export function linkPage(at, tab = 'topics') {
     card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, tabs.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
   ])];
 }
+
+/** The node's sentence would ask the user to add a mirror, although the link does that itself. */
+const headline = link =>
+  (link && awaitsMirrors(link) ? h('span.loss', h('strong', 'The link is looking for topics to mirror')) : lossSentence(link?.protection));
 
 const lastSwitch = event => event && h('p.last-switch', h('strong', 'Last switch: '), `${dateTime(event.time_ms)}. ${sentence(event.cause_message ?? '')}.`);
 
