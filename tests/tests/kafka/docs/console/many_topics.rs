@@ -54,8 +54,25 @@ fn all_topics_of_a_large_link_fail_over_together() {
         browser.click("Fail over")?;
         let outcome = browser.wait_for("520 of 520 finished")?;
         ensure!(!outcome.contains("Refused"), "{outcome}");
-        ensure_all(&node, "STOPPED")
+        ensure_all(&node, "STOPPED")?;
+        find_old_events(&browser, &node).context("find old events")
     });
+}
+
+/// Only the events of the two registrations name this config, and the topics' events have displaced them.
+fn find_old_events(browser: &Browser, node: &Node) -> Result<()> {
+    const CONFIG: &str = "bootstrap.servers";
+    browser.open(&format!("{}/#/events", node.url()))?;
+    let newest = browser.wait_for("The newest 500 events")?;
+    ensure!(!newest.contains(CONFIG), "{newest}");
+    browser.select("kind", "CLUSTER_CREATED")?;
+    browser.wait_for(CONFIG)?;
+    browser.reload()?;
+    browser.wait_for(CONFIG)?;
+    browser.select("kind", "")?;
+    browser.wait_for("The newest 500 events")?;
+    browser.open(&format!("{}/#/events?events.filter=cluster+created", node.url()))?;
+    browser.wait_for(CONFIG).map(drop)
 }
 
 fn ensure_all(node: &Node, status: &str) -> Result<()> {

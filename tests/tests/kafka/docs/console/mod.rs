@@ -3,6 +3,7 @@
 mod drawing;
 mod links;
 mod many_topics;
+mod plans;
 mod repair;
 mod rescue;
 mod round_trip;
@@ -253,7 +254,7 @@ impl Desk {
             ("#/clusters".to_owned(), "id-west"),
             ("#/clusters/west".to_owned(), "Capabilities"),
             ("#/fleet".to_owned(), "No relays"),
-            ("#/events".to_owned(), "Cluster created"),
+            ("#/events".to_owned(), "bootstrap.servers"),
             // The error message repeats the name from the address.
             (format!("#/links/west/{MARKUP_GROUP}"), MARKUP_GROUP),
             ("#/".to_owned(), "east-west"),

@@ -5,6 +5,14 @@ use tests::support::scenario::Scenario;
 
 use super::{Desk, LINK_PAGE};
 
+/// A wave fails only in a race or after a refusal, so the page is told that the finished one has failed.
+const REPORT_A_FAILURE: &str = r#"
+    const real = fetch;
+    window.fetch = async (...request) => {
+      const response = await real(...request);
+      return new Response((await response.text()).replaceAll('"state":"DONE"', '"state":"FAILED"'), response);
+    };"#;
+
 #[test]
 fn an_operator_promotes_a_wave() {
     Scenario::share("console-wave", |scenario| {
@@ -32,7 +40,12 @@ fn an_operator_promotes_a_wave() {
             let status = desk.status("east-west", topic)?;
             ensure!(status == expected, "'{topic}' is {status}");
         }
+        browser.wait_for("The promotion of 1 topic ended")?;
         desk.go("#/", "None needs attention")?;
+        browser.run(REPORT_A_FAILURE)?;
+        browser.click("Repeat the promotion")?;
+        browser.click("Review")?;
+        desk.review("lockstep link promote east-west --cluster west --topics orders")?;
         desk.check_the_policy()
     });
 }
