@@ -27,6 +27,8 @@ const FLAG = / --([a-z-]+)(?: (\w[\w.=-]*)| '([^'\n]*)')?/g;
 /** A command with shell variables or with more than one name does not match. */
 const SYNTAX = new RegExp(`^lockstep (doctor|link task list|link configuration list|(?:link|mirror) [a-z-]+)(?: (\\w[\\w.-]*))?((?:${FLAG.source})*)$`);
 const PLACEHOLDER = /\b(TOPIC|GROUP|NAMES?|KEY|FILE)\b/;
+/** The dialogs of these two commands ask for the open value themselves. */
+const ASKED = /(?<=^lockstep mirror repair .*) --export FILE\b|(?<=^lockstep link rescue .*) --topics TOPIC\b/;
 /** These flags name the subject, or ask for what every dialog does. */
 const COMMON_FLAGS = ['link', 'cluster', 'wait', 'dry-run'];
 const LINKS_EVERY_MS = 10_000;
@@ -49,7 +51,7 @@ const STEPS = {
   'link failover': { step: ({ link }) => ({ label: 'Fail over link', open: () => failOverLink(link), fits: runningCount(link) > 0 }) },
   'link failback': { step: ({ link }) => ({ label: 'Fail back link', open: () => failBackLink(link), fits: stoppedCount(link) > 0 }) },
   'link revert': { step: ({ link }) => ({ label: 'Revert link', open: () => revertLink(link), fits: stoppedCount(link) > 0 }) },
-  'link rescue': { flags: ['topics'], step: ({ link }) => ({ label: 'Rescue', open: () => rescueLink(link) }) },
+  'link rescue': { flags: ['topics'], step: ({ link, flags }) => ({ label: 'Rescue', open: () => rescueLink(link, flags.get('topics')) }) },
   'link promote': {
     flags: ['block-writes', 'reverse', 'cancel'],
     step({ link, flags }) {
@@ -67,7 +69,10 @@ const STEPS = {
   },
   'mirror create': { step: ({ at, topic }) => ({ label: `Mirror ${topic || 'a topic'}`, open: () => createMirror(at, topic) }) },
   'mirror describe': { step: ({ at, topic }) => ({ label: topic || 'Topics', page: `${at.page}/topics${topic && path`/${topic}`}` }) },
-  'mirror delete': { step: onTopic('Delete', (at, [name]) => deleteMirror(at, name)) },
+  'mirror delete': {
+    flags: ['delete-topic'],
+    step: subject => onTopic('Delete', (at, [name]) => deleteMirror(at, name, subject.flags.has('delete-topic')))(subject),
+  },
   'mirror repair': { step: onTopic('Repair', (at, [name]) => repairMirror(at, name)) },
   'mirror resume': { step: onTopic('Resume', resume) },
   'mirror promote': { step: onTopic('Promote', promote) },
@@ -108,7 +113,7 @@ function findLink(name, cluster, shown) {
  */
 function stepOf(line, shown) {
   if (line === 'lockstep node list') return { label: 'Fleet', page: '#/fleet' };
-  const [, verb = '', name = '', rest = ''] = line.match(SYNTAX) ?? [];
+  const [, verb = '', name = '', rest = ''] = line.replace(ASKED, '').match(SYNTAX) ?? [];
   const pairs = [...rest.matchAll(FLAG)];
   const flags = new Map(pairs.map(([, flag, plain, quoted]) => [flag, plain ?? quoted ?? '']));
   const entry = STEPS[verb];

@@ -3,7 +3,7 @@
 import { linkAt, path, pollClusters, pollFleet, request } from '../api.js';
 import { ACL_FILTERS, writeFilters } from '../filters.js';
 import { h } from '../ui/dom.js';
-import { commandLine, count, duration, number, size } from '../ui/format.js';
+import { commandLine, count, duration, number, readable, size } from '../ui/format.js';
 import { nameList } from '../ui/operation.js';
 import { badge, facts, notices } from '../ui/widgets.js';
 import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
@@ -62,7 +62,7 @@ const selectedConfigs = (configs = []) => configs.length > 0 && h('details',
   h('summary', `The selection becomes ${count(configs.length, 'setting')}`), facts(configs.map(({ name, value }) => [name, h('code', value)])));
 
 const topicGroups = (state, label, groups) => groups.map(({ topics, reason }) =>
-  h('li', h('div', badge(state, label)), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), reason), nameList(topics))));
+  h('li', h('div', badge(state, label)), h('div', h('p', h('strong', `${count(topics.length, 'topic')}: `), readable(reason)), nameList(topics))));
 
 function topicPlan(plan) {
   const topics = plan.mirrored.map(row => `${row.source_topic_name} (${row.bytes == null ? count(row.offsets, 'offset') : size(row.bytes)})`);
@@ -73,7 +73,21 @@ function topicPlan(plan) {
     ...topicGroups('FAILED', 'Refused', plan.refused),
     ...topicGroups('CONFLICT', 'Conflict', plan.conflicts),
   ];
-  return [groups.length > 0 && h('ul.outcomes', groups), h('p', h('strong', plan.total))];
+  return [groups.length > 0 && h('ul.outcomes', groups), h('p', h('strong', readable(plan.total)))];
+}
+
+export const unknownTopic = name => `The source has no topic that matches '${name}', or Lockstep may not see it. Check the name.`;
+
+/** Warns of the names that match no topic of the plan. An excluded pattern often waits for later topics, so it needs no match. */
+function unmatched(plan, { topics = [], exclude_topics: excluded = [] }) {
+  if (!plan.total.startsWith('The plan has')) return ["The topics' names could not be checked."];
+  const others = [plan.skipped, plan.not_checked, plan.refused, plan.conflicts].flat().flatMap(group => group.topics);
+  const known = [...plan.mirrored.map(row => row.source_topic_name), ...others];
+  const isMatched = glob => {
+    const pattern = new RegExp(`^${glob.replace(/[^\w*?]/g, '\\$&').replaceAll('?', '.').replace(/\*+/g, '.*')}$`);
+    return known.some(name => pattern.test(name));
+  };
+  return [...topics, ...excluded.filter(glob => !/[*?]/.test(glob))].filter(glob => !isMatched(glob)).map(unknownTopic);
 }
 
 function linkDialog(selectsAll) {
@@ -109,6 +123,7 @@ function linkDialog(selectsAll) {
           lists.map(([list, globs]) => [`--${list.replace('_', '-')}`, globs.join(',')]), configFlags(all)),
         dryRun: () => send(true),
         review: link => [
+          link.plan && notices('warn', unmatched(link.plan, body.selection)),
           facts([['Source id', link.source_cluster_id], ['Destination id', link.destination_cluster_id]]),
           link.plan && topicPlan(link.plan),
           selectedConfigs(link.selected_configs),

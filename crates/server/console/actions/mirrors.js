@@ -2,14 +2,15 @@
 //
 // `at` holds the link's addresses, and the name of its `source`.
 
-import { path, poll, request } from '../api.js';
+import { getSlowly, path, poll, request } from '../api.js';
 import { h } from '../ui/dom.js';
 import { commandLine, count } from '../ui/format.js';
 import { readiness } from '../ui/readiness.js';
-import { assessment, change, notice, notices } from '../ui/widgets.js';
+import { assessment, change, notice, notices, obstacle } from '../ui/widgets.js';
 import { PLAN_TIMEOUT_MS, deletionConsent } from './deletions.js';
 import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
+import { noLongerPasses } from './verdict.js';
 
 /** The node takes 1,000 topics in one request. Fewer keep a request well within its time limit. */
 const TOPICS_PER_REQUEST = 500;
@@ -67,6 +68,7 @@ function planFor(at, names, { verb, route = verb, query = '', flags, askConsent,
   const assess = () => request('POST', target(true), isPattern ? { mirror_topic_name_pattern: '.*' } : { mirror_topic_names: names });
   return {
     ...rest,
+    destination: verb !== 'pause' && !query.includes('&cancel=') && at.cluster,
     command: preview => commandLine('mirror', verb, isPattern ? ['--pattern', '.*'] : names, at.flags, flags,
       preview?.consent?.isNeeded && (preview.consent.discards() ? '--discard' : ['--export', `only-on-${at.source}.jsonl`])),
     confirm: isFinal && (names.length === 1 ? names[0] : at.name),
@@ -87,7 +89,8 @@ function planFor(at, names, { verb, route = verb, query = '', flags, askConsent,
       const latest = isAssessed && poll(target(true), ASSESS_EVERY_MS, assess);
       const protection = latest && !latest.error && (latest.data ?? preview).protection;
       const warnings = notices('warn', [...new Set(preview.data.flatMap(row => row.warnings ?? []))]);
-      return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection, verb === 'failover'), review?.(protection)];
+      return [latest?.error && noLongerPasses(latest.error), refusals(preview.data, 'Will be left out', obstacle), warnings,
+        isAssessed && assessment(protection, verb === 'failover'), review?.(protection)];
     },
     async run({ data: preview, consent }) {
       const history = preview.some(row => row.deletes_skipped_history) && { delete_skipped_history: true };
@@ -138,7 +141,7 @@ const reversal = ({ source, cluster }) => ({
     + `Stop its producers on ${source} first. Clients then write to ${cluster}.`,
 });
 
-const asDeletion = row => ({ ...row, partitions: row.source_partitions });
+const asDeletion = row => ({ ...row, offsets: row.messages_truncated, partitions: row.source_partitions });
 const restore = (at, back) => ({
   verb: 'truncate-and-restore', button: 'Delete and restore',
   about: `Each topic is deleted on ${at.source}, and then mirrored again from ${at.cluster}. Clients keep writing to ${at.cluster}.`,
@@ -166,21 +169,49 @@ const failBack = (at, names) => changeDirection(at, names, 'Fail back', [{
   options: [['', `Reverse: keep the topic on ${at.source}`], ['truncate-and-restore', `Restore: delete the topic on ${at.source} and copy it again`]],
 }]);
 
-export function deleteMirror(at, name) {
+const DIVERGED = ['FOREIGN_WRITE', 'UNEXPECTED_TRUNCATION', 'DESTINATION_LOG_DIVERGED'];
+export const hasDiverged = mirror => DIVERGED.includes(mirror.mirror_topic_error) && !mirror.set_up_failed;
+export const hasLostSource = mirror => mirror.mirror_topic_error.startsWith('SOURCE_TOPIC_') && !mirror.set_up_failed;
+
+/** Returns the part of each failed partition that `lockstep mirror export` would save. */
+async function strayRanges(at, { mirror_topic_name: name, mirror_lags: rows }) {
+  const ranges = [];
+  for (const { partition } of rows.filter(row => row.state === 'FAILED')) {
+    const page = await getSlowly(at.own + path`/mirrors/${name}/divergent-records?destination=true&partition=${partition}&offset=0`);
+    const start = page.records[0]?.offset ?? page.next_offset;
+    ranges.push({ partition, log_start_offset: start, mirrored_start_offset: start, mirrored_end_offset: start, log_end_offset: page.end_offset });
+  }
+  return ranges;
+}
+
+export function deleteMirror(at, name, withTopic = false) {
   openDialog({
     title: `Delete the mirror ${name}`,
+    values: { deletesTopic: withTopic },
     fields: () => [{ name: 'deletesTopic', type: 'checkbox', label: `Also delete the topic and all its records on ${at.cluster}`,
       hint: 'Without this, the topic stays as it is.' }],
     plan({ deletesTopic = false }) {
       const remove = isDryRun => request('DELETE', at.kafka + path`/mirrors/${name}?delete_topic=${deletesTopic}&validate_only=${isDryRun}`);
       return {
         about: `Mirroring ends. The topic ${name} ${deletesTopic ? 'and all its records are deleted' : 'stays'} on ${at.cluster}.`,
-        command: commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
-        dryRun: () => remove(true),
+        command: preview => [
+          preview?.consent?.isNeeded && !preview.consent.discards() && commandLine('mirror', 'export', name, at.flags, '--file', `only-on-${at.cluster}.jsonl`),
+          commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
+        ].filter(Boolean).join(' &&\n'),
+        destination: deletesTopic && at.cluster,
+        async dryRun() {
+          const mirror = await remove(true);
+          const partitions = deletesTopic && (hasDiverged(mirror) || hasLostSource(mirror)) && await strayRanges(at, mirror);
+          return { ...mirror, partitions, consent: partitions ? deletionConsent(at, at.cluster, [{ mirror_topic_name: name, partitions }]) : undefined };
+        },
         review: mirror => notices('warn', mirror.warnings),
         confirm: name,
         button: deletesTopic ? 'Delete mirror and topic' : 'Delete mirror',
-        async run() {
+        async run({ partitions }) {
+          const ends = ranges => ranges.map(range => range.log_end_offset).join();
+          if (partitions && ends(await strayRanges(at, await remove(true))) !== ends(partitions)) {
+            throw Object.assign(new Error('Nothing was deleted, because the topic has grown. Stop its producers, and repeat the dry run.'), { status: 409 });
+          }
           const { error_message } = await remove(false);
           if (error_message) return () => notice('warn', h('strong', 'The mirror is deleted, with a problem.'), h('p', error_message));
           location.hash = at.page;

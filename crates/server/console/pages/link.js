@@ -5,10 +5,10 @@ import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
 import { rescueCard } from '../actions/rescue.js';
 import { linkAt, poll } from '../api.js';
-import { runningCount, sourceOf, successorOf } from '../stage.js';
+import { awaitsMirrors, runningCount, sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
-import { compact, count, duration, rate } from '../ui/format.js';
+import { compact, count, dateTime, duration, rate, readable, sentence } from '../ui/format.js';
 import { card, change, loaded, lossSentence, pageHeader, problemNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
@@ -55,7 +55,8 @@ export function linkPage(at, tab = 'topics') {
   const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
-    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection)),
+    h('section.card.recovery', headline(link.fresh), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection),
+      lastSwitch(row.last_switch)),
     copyCard(link.fresh?.copy_progress),
     operationCard(row),
     rescueCard(row),
@@ -65,9 +66,15 @@ export function linkPage(at, tab = 'topics') {
   ])];
 }
 
+/** The node's sentence would ask the user to add a mirror, although the link does that itself. */
+const headline = link =>
+  (link && awaitsMirrors(link) ? h('span.loss', h('strong', 'The link is looking for topics to mirror')) : lossSentence(link?.protection));
+
+const lastSwitch = event => event && h('p.last-switch', h('strong', 'Last switch: '), `${dateTime(event.time_ms)}. ${sentence(event.cause_message ?? '')}.`);
+
 function copyCard(progress) {
   return progress?.running && card('Copy', h('div.field.padded',
-    h('span', `${progress.percent}%: ${progress.summary}`),
+    h('span', `${progress.percent}%: ${readable(progress.summary)}`),
     h('progress', { value: progress.percent, max: 100, 'aria-label': 'Finished share of the copy' })));
 }
 
