@@ -349,16 +349,12 @@ fn unknown_keys_error(
     source_configs: &Configs,
     destination_configs: &Configs,
 ) -> Option<Problem> {
-    // Many other brokers have no segment or compaction configs, and the user has not asked for the default keys.
+    // Many other brokers have no size limit and no segment or compaction configs, and the user has not asked for the default keys.
     let is_dispensable = |key: &str| {
-        (SYNCED.contains(&key) && !key.starts_with("retention."))
-            || key == OTHERS
-            || is_synced_if_set(include, key)
+        (SYNCED.contains(&key) && key != "retention.ms") || key == OTHERS || is_synced_if_set(include, key)
     };
     let unknown = |(side, configs): (&str, &Configs)| {
         let keys = include.iter().filter(|key| !configs.contains_key(*key) && !is_dispensable(key));
-        // A destination without size limits only keeps more.
-        let keys = keys.filter(|key| (side, key.as_str()) != ("destination", "retention.bytes"));
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         (!keys.is_empty()).then(|| format!("the {side}'s brokers know no topic config {}", keys.join(", ")))
     };

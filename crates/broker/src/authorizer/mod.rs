@@ -68,8 +68,10 @@ impl<'a> Access<'a> {
     }
 
     fn allows(&self, operation: i8, resource_type: i8, name: &str) -> bool {
-        let is_allowed =
-            self.state.profile.has(Quirk::IgnoresAcls) || self.is_granted(operation, resource_type, name);
+        let is_allowed = match self.state.profile.has(Quirk::IgnoresAcls) {
+            true => (operation, resource_type) != (ALTER_CONFIGS, CLUSTER),
+            false => self.is_granted(operation, resource_type, name),
+        };
         // Ranger leaves this denial out, because the broker then asks about the topic.
         let is_silent = (operation, resource_type) == (CREATE, CLUSTER);
         if !is_allowed && !is_silent && self.state.profile.has(Quirk::AuditsDenials) {

@@ -58,7 +58,7 @@ pub enum Quirk {
     FailsAclRequests,
     /// Only CreateAcls and DeleteAcls fail in that way.
     FailsAclChanges,
-    /// The ACLs are stored, and every request is allowed.
+    /// The ACLs are stored, and a fixed policy allows everything except changes of the brokers' configs.
     IgnoresAcls,
     /// Every batch gets the time of its append, whatever `message.timestamp.type` says.
     OverwritesTimestamps,

@@ -79,6 +79,7 @@ pub struct ClusterFacts {
     pub principal: Option<String>,
     /// True if the caller can read that principal in the cluster's configs.
     pub shows_principal: bool,
+    pub uses_aws_iam: bool,
     /// The link's `acl.sync.own.principals`.
     pub own_principals: BTreeSet<String>,
     /// Each node's result, or the reason why it has none, by node name.

@@ -71,6 +71,7 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
     };
     ClusterFacts {
         name: found.name.map(str::to_owned),
+        uses_aws_iam: client.config().security.uses_aws_iam(),
         bootstrap: has_access.then(|| client.bootstrap()),
         shows_principal: has_access
             && principal.as_ref().and_then(|name| name.strip_prefix("User:")).is_some_and(is_public),

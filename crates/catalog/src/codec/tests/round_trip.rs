@@ -79,7 +79,7 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (21, 1_586_999_854_882_492_830),
+        (21, 6_745_633_297_157_332_188),
         "The layout of the catalog has changed. If no release writes this format, record the new \
          fingerprint. Otherwise start a new format, as the documentation of `codec` describes."
     );

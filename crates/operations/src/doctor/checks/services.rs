@@ -44,8 +44,9 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
     limits.into_iter().map(|text| Diagnosis::WeakerGuarantee.finding(text)).collect()
 }
 
-/// Apache Ranger offers the requests, and fails them.
+/// No ACL applies to an IAM identity. Apache Ranger offers the requests, and fails them.
 fn has_broken_acls(cluster: &ClusterFacts) -> bool {
-    cluster.capabilities.lacks(Capability::Acls)
+    cluster.uses_aws_iam
+        || cluster.capabilities.lacks(Capability::Acls)
         || matches!(&cluster.acls, Some(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR))
 }

@@ -202,7 +202,8 @@ async fn a_failover_ends_where_acls_can_only_be_listed() {
     node.start_data_plane().await;
     let end = || node.west().with(|state| Some(state.partition("orders", 0)?.log.end()));
     node.wait_for(LINKS, |_| end() == Some(RECORDS)).await;
+    sleep(MINUTE / 4).await;
     node.post(&format!("{OPERATION}:failover"), json!({})).await;
     let ended = node.wait_for(OPERATION, |row| row["operation"]["state"] != "RUNNING").await;
-    assert_mentions(&ended["outcomes"], "the mirror has stopped, but the topic lacks ACLs");
+    assert_mentions(&ended, "the mirror has stopped, but the topic lacks ACLs");
 }

@@ -87,7 +87,7 @@ async fn effect(client: &Client, log: &ScratchLog, deny: &[Acl], now_ms: i64) ->
         return Support::Confirmed;
     }
     let acls = BTreeSet::from_iter(deny.iter().cloned());
-    match timeout(STEP_LIMIT, inquiry::rules(client, &acls, Usage::Reading)).await {
+    match timeout(STEP_LIMIT, inquiry::rules(client, &acls, Usage::Writing)).await {
         Ok(Ok(rules)) if is_listed && rules.is_super_user == Some(false) => {
             Support::FailedTrial("a DENY for everybody was stored, and did not stop a write".into())
         }

@@ -386,7 +386,11 @@ async fn no_topic_is_deleted_for_a_rescue_that_would_stop_at_a_gap() {
         capabilities,
     };
     standby.east().set_profile(broker::Profile::default().without(&[broker::ApiKey::WriteTxnMarkers]));
+    // New connections learn the versions again.
+    standby.east().stop_broker(1, broker::Stop::Crash);
+    standby.east().start_broker(1);
     standby.api.consensus.submit(action).await.expect("recorded");
+    sleep(NOTICED_WITHIN).await;
 
     let id = standby.east().topic_id(TOPIC);
     assert_mentions(&standby.post(RESCUE, of_topic()).await.body, "gap.fill=record");
