@@ -6,11 +6,12 @@ use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use api_model::{DivergentPartition, RecordRow, TopicDeletion};
-use serde::Serialize;
+use api_model::{DivergentPartition, TopicDeletion};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use tempfile::NamedTempFile;
 
-use crate::client::{Client, ExportSide, LinkName};
+use crate::client::{Client, ExportSide, LinkName, parse_text};
 use crate::failure::Failure;
 use crate::terminal::progress::{ProgressBar, Share};
 
@@ -19,12 +20,35 @@ const VERSIONS_MAX: u32 = 999;
 /// The part of a topic's name that fits into a file name together with a number.
 const NUMBERED_NAME_MAX: usize = 245;
 
-/// One line of the export file.
-#[derive(Serialize)]
-struct ExportLine<'a> {
-    topic: &'a str,
-    #[serde(flatten)]
-    record: &'a RecordRow,
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// An [`api_model::DivergentRecords`] whose records stay the node's text, because a line only adds the topic to that.
+#[derive(Deserialize)]
+struct Page<'a> {
+    #[serde(borrow)]
+    records: Vec<&'a RawValue>,
+    next_offset: i64,
+}
+
+#[derive(Deserialize)]
+struct Position {
+    offset: i64,
+}
+
+impl<'a> Page<'a> {
+    /// Returns the fields and the closing brace of each record below the offset `end`.
+    fn fields_below(&self, end: i64) -> Result<Vec<&'a str>, Failure> {
+        let mut found = Vec::with_capacity(self.records.len());
+        for record in self.records.iter().map(|record| record.get()) {
+            if self.next_offset <= end || parse_text::<Position>(record)?.offset < end {
+                let fields = record.strip_prefix('{').filter(|fields| !fields.contains('\n'));
+                found.push(
+                    fields.ok_or_else(|| Failure::new("the node's record is no JSON object on one line"))?,
+                );
+            }
+        }
+        Ok(found)
+    }
 }
 
 pub struct RecordExport<'a> {
@@ -85,24 +109,25 @@ impl RecordExport<'_> {
         path: &Path,
     ) -> Result<u64, Failure> {
         let failed = write_failure(path);
-        let (mut file, mut records) = (BufWriter::new(file), 0);
+        let (mut file, mut records) = (BufWriter::with_capacity(BUFFER_BYTES, file), 0);
+        let start = format!(r#"{{"topic":{},"#, serde_json::Value::from(topic));
         let ranges = partitions
             .iter()
             .flat_map(|divergent| divergent.ranges().map(|range| (divergent.partition, range)));
         for (partition, range) in ranges {
             let mut next = range.start;
             while next < range.end {
-                let found = self.client.divergent_records(self.link, self.side, topic, partition, next)?;
+                let text = self.client.divergent_records(self.link, self.side, topic, partition, next)?;
+                let found: Page<'_> = parse_text(&text)?;
                 if found.next_offset <= next {
                     return Err(Failure::new(format!(
                         "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run the \
                          command again"
                     )));
                 }
-                for record in found.records.iter().filter(|record| record.offset < range.end) {
-                    serde_json::to_writer(&mut file, &ExportLine { topic, record })
-                        .map_err(|e| failed(e.into()))?;
-                    file.write_all(b"\n").map_err(failed)?;
+                for fields in found.fields_below(range.end)? {
+                    let line = [start.as_str(), fields, "\n"];
+                    line.iter().try_for_each(|part| file.write_all(part.as_bytes())).map_err(failed)?;
                     records += 1;
                 }
                 next = found.next_offset;
@@ -160,8 +185,6 @@ fn has_same_content(new: &Path, existing: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use api_model::TransactionOutcome;
-
     use super::*;
 
     #[test]
@@ -203,22 +226,22 @@ mod tests {
 
     /// Users' scripts read these lines.
     #[test]
-    fn an_exported_line_is_unchanged() {
-        let start = concat!(
-            r#"{"topic":"t","partition":1,"offset":2,"timestamp_ms":3,"key":null,"value":"dg==","#,
-            r#""headers":[{"key":"h","value":"dw=="}],"#,
-        );
-        for (outcome, end) in [
-            (None, r#""transactional":false}"#),
-            (Some(TransactionOutcome::Committed), r#""transactional":true,"transaction":"COMMITTED"}"#),
-            (Some(TransactionOutcome::Aborted), r#""transactional":true,"transaction":"ABORTED"}"#),
-            (Some(TransactionOutcome::Undecided), r#""transactional":true,"transaction":"UNDECIDED"}"#),
-        ] {
-            let line = format!("{start}{end}");
-            let record: RecordRow = serde_json::from_str(&line).expect("readable");
-            assert_eq!(record.transaction, outcome);
-            let written = serde_json::to_string(&ExportLine { topic: "t", record: &record });
-            assert_eq!(written.expect("valid"), line);
-        }
+    fn a_line_is_the_record_with_its_topic_and_the_export_ends_with_its_range() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let page = r#"{"records":[{"partition":0,"offset":0,"value":"dg=="},{"partition":0,"offset":1}],"next_offset":2}"#;
+        let client = &Client::new(&[crate::client::tests::node("200 OK", page)]);
+        let link = &LinkName { name: "east-west".into(), destination: "west".into() };
+        let partition = DivergentPartition {
+            partition: 0,
+            log_start_offset: 0,
+            mirrored_start_offset: 0,
+            mirrored_end_offset: 0,
+            log_end_offset: 1,
+        };
+        let (export, path) =
+            (RecordExport { client, link, side: ExportSide::Destination }, directory.path().join("t"));
+        assert_eq!(export.write_file(&[("t".into(), vec![partition])], &path).ok(), Some(1));
+        let line = concat!(r#"{"topic":"t","partition":0,"offset":0,"value":"dg=="}"#, "\n");
+        assert_eq!(std::fs::read_to_string(path).expect("a file"), line);
     }
 }

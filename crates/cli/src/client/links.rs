@@ -8,6 +8,7 @@ use api_model::{
 use super::paths::{self, ALL, LinkName, Query};
 use super::received::{Response, parse};
 use super::{CHECK_TIME_MAX, ChangeOptions, Client};
+use crate::failure::Failure;
 
 /// The treatment of the mirrors that have not stopped when their link is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,17 @@ fn change_query(options: ChangeOptions) -> Query {
 impl Client {
     pub fn links(&self, destination: Option<&str>) -> Response<Vec<LinkRow>> {
         parse(self.list(&paths::links(destination.unwrap_or(ALL)))?)
+    }
+
+    /// Returns the destination of each link with this name.
+    pub fn destinations_of(&self, name: &str) -> Result<Vec<String>, Failure> {
+        let mut links = self.get("/lockstep/v1/session")?["links"].take();
+        // A node of 0.5.0 names its links only in the list, which assesses each of them.
+        if links.is_null() {
+            links = self.list(&paths::links(ALL))?;
+        }
+        let named = links.as_array().into_iter().flatten().filter(|link| link["link_name"] == name);
+        Ok(named.filter_map(|link| Some(link["destination_cluster"].as_str()?.to_owned())).collect())
     }
 
     pub fn link(&self, link: &LinkName) -> Response<LinkRow> {

@@ -2,9 +2,8 @@
 
 use api_model::error::IN_DOUBT;
 use api_model::{
-    AlterMirrorRow, AlterMirrors, CreateMirror, CreateMirrors, CreatedMirrors, DeletedMirror,
-    DivergentRecords, MirrorPlanBody, MirrorRow, Protection, RepairPartitions, RepairedPartitions,
-    RestoreMirrors, TransitionErrorRow,
+    AlterMirrorRow, AlterMirrors, CreateMirror, CreateMirrors, CreatedMirrors, DeletedMirror, MirrorPlanBody,
+    MirrorRow, Protection, RepairPartitions, RepairedPartitions, RestoreMirrors, TransitionErrorRow,
 };
 use serde_json::{Value, json};
 
@@ -203,16 +202,13 @@ impl Client {
         topic: &str,
         partition: u32,
         offset: i64,
-    ) -> Response<DivergentRecords> {
+    ) -> Result<String, Failure> {
         let query = Query::default().with("partition", partition).with("offset", offset);
         let query = match side {
             ExportSide::Source { back_link } => query.optional("back_link", back_link),
             ExportSide::Destination => query.flag("destination", true),
         };
-        parse(self.get(&format!(
-            "{}/mirrors/{}/divergent-records{query}",
-            link.own_path(),
-            escaped(topic)
-        ))?)
+        let path = format!("{}/mirrors/{}/divergent-records{query}", link.own_path(), escaped(topic));
+        self.call_for_text(&super::Method::Get, &path, super::READ_FAILOVER_TIMEOUT)
     }
 }

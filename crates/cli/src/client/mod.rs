@@ -28,7 +28,7 @@ pub use self::link_operations::LinkOperation;
 pub use self::links::LinkDeletion;
 pub use self::mirrors::{ExportSide, MirrorAction, MirrorDeletion, MirrorResults};
 pub use self::paths::{ALL, LinkName};
-pub use self::received::Received;
+pub use self::received::{Received, parse_text};
 use super::connect::{CredentialArgs, Credentials, address, tls_errors};
 use super::failure::Failure;
 use super::output;
@@ -178,6 +178,13 @@ impl Client {
     }
 
     fn call_with_failover(&self, method: &Method, path: &str, after: Duration) -> Result<Value, Failure> {
+        match self.call_for_text(method, path, after)? {
+            text if text.is_empty() => Ok(Value::Null),
+            text => received::parse_text(&text),
+        }
+    }
+
+    fn call_for_text(&self, method: &Method, path: &str, after: Duration) -> Result<String, Failure> {
         if let Some(failure) = &self.unusable {
             return Err(failure.clone());
         }
@@ -276,7 +283,7 @@ impl Client {
         let error = match reply {
             Ok((status, text)) => {
                 let has_key = self.authorization.is_some() || address::has_credentials(url);
-                return parse_response(status, &text, has_key);
+                return parse_response(status, text, has_key);
             }
             Err(error) => error,
         };
@@ -304,7 +311,7 @@ impl Client {
 
 /// The outcome of sending a request to one node.
 enum RequestOutcome {
-    Success(Value),
+    Success(String),
     /// The node did not apply the request, because something that the node depends on is unavailable.
     Unavailable(Failure),
     NoResponse {
@@ -345,21 +352,15 @@ fn is_unreachable(error: &ureq::Error) -> bool {
     }
 }
 
-fn parse_response(status: StatusCode, text: &str, has_key: bool) -> Result<RequestOutcome, Failure> {
+fn parse_response(status: StatusCode, text: String, has_key: bool) -> Result<RequestOutcome, Failure> {
     if status.is_success() {
-        if text.is_empty() {
-            return Ok(RequestOutcome::Success(Value::Null));
-        }
-        let value = serde_json::from_str(text);
-        return value
-            .map(RequestOutcome::Success)
-            .map_err(|e| Failure::new(format!("the node's response is not valid JSON: {e}")));
+        return Ok(RequestOutcome::Success(text));
     }
     if status.is_redirection() {
         return Err(Failure::new(format!("the address responded with a redirect ({status})"))
             .hint("credentials never follow a redirect. Set --url to the final address, with https://"));
     }
-    let Ok(error) = serde_json::from_str::<ErrorBody>(text) else {
+    let Ok(error) = serde_json::from_str::<ErrorBody>(&text) else {
         let failure = Failure::new(format!(
             "unexpected HTTP response {status}; check that the URL points to a Lockstep node"
         ));

@@ -23,6 +23,11 @@ pub fn parse<T: DeserializeOwned>(json: Value) -> Response<T> {
     Ok(Received { body, json })
 }
 
+pub fn parse_text<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, Failure> {
+    serde_json::from_str(text)
+        .map_err(|e| Failure::new(format!("the node's response is not valid JSON: {e}")))
+}
+
 impl<T> Received<T> {
     /// Reduces the JSON to one of its fields.
     pub(super) fn showing(self, field: &str) -> Self {

@@ -221,10 +221,7 @@ pub fn find(client: &Client, name: &str, scope: &Scope) -> Result<LinkName, Fail
     if let Some(cluster) = scope.cluster() {
         return Ok(LinkName::new(name, cluster));
     }
-    let links = client.links(None)?;
-    let found: Vec<&str> =
-        links.iter().filter(|l| l.link_name == name).map(|l| l.destination_cluster.as_str()).collect();
-    match found.as_slice() {
+    match client.destinations_of(name)?.as_slice() {
         [] => Err(Failure::new(format!("link '{name}' does not exist"))
             .hint("run 'lockstep link list' to see the existing links")),
         [cluster] => Ok(LinkName::new(name, cluster)),

@@ -50,6 +50,7 @@ fn read_ends(client: &Client, link: &LinkName, topic: &str) -> Result<Vec<Diverg
     while partitions.len() < count as usize {
         let partition = partitions.len() as u32;
         let page = client.divergent_records(link, ExportSide::Destination, topic, partition, i64::MAX)?;
+        let page: api_model::DivergentRecords = crate::client::parse_text(&page)?;
         let Some((log_end_offset, all)) = page.end_offset.zip(page.num_partitions) else {
             return Err(Failure::new("the node does not say where the topic ends"));
         };

@@ -13,6 +13,7 @@ mod fills;
 mod free_space;
 mod goals;
 mod impact;
+mod interfaces;
 mod measure;
 mod mirror;
 mod mirror_maker;
@@ -150,6 +151,8 @@ enum Benchmark {
     Groups(timing_tests::Arguments),
     /// Measure how a first copy affects a client that needs the same network, disk, quota or CPU
     Impact(Box<impact::Arguments>),
+    /// Time the commands, the routes and the console's pages on a small and a large estate, beside a plain client
+    Interfaces(interfaces::Arguments),
     /// Measure how much of a network of 1 or 10 Mbit/s to either cluster is used for mirrored records
     Networks(timing_tests::Arguments),
     /// Compare the start of prepared partitions at a high offset with the same topics at offset 0
@@ -181,6 +184,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
         Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
         Some(Benchmark::Impact(arguments)) => return impact::run(arguments),
+        Some(Benchmark::Interfaces(arguments)) => return interfaces::run(arguments),
         Some(Benchmark::Prepared(arguments)) => return prepared::run(arguments),
         Some(Benchmark::Region(arguments)) => return region::run(arguments),
         Some(Benchmark::Relay(arguments)) => return relay::run(arguments),

@@ -20,9 +20,18 @@ pub struct SessionBody {
     /// The source clusters to which the key is limited. Absent if the key may read from every source.
     #[serde(skip_serializing_if = "Option::is_none")]
     sources: Option<Vec<String>>,
+    /// The links that the caller may see. Absent if there is none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    links: Vec<SessionLink>,
 }
 
-/// Returns the name, role and clusters of the caller's API key or token.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SessionLink {
+    link_name: String,
+    destination_cluster: String,
+}
+
+/// Returns the name, role, clusters and links of the caller's API key or token.
 #[utoipa::path(
     get,
     path = "/lockstep/v1/session",
@@ -39,5 +48,13 @@ pub async fn show(
         role: api.caller.role,
         clusters: api.caller.clusters.as_deref().map(<[String]>::to_vec),
         sources: api.caller.sources.as_deref().map(<[String]>::to_vec),
+        links: Vec::from_iter(
+            operations::api::visible_links(&api.catalog().catalog, &api.caller).iter().map(|link| {
+                SessionLink {
+                    link_name: link.name.to_string(),
+                    destination_cluster: link.destination.to_string(),
+                }
+            }),
+        ),
     })
 }

@@ -35,8 +35,8 @@ const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const ALLOW: i8 = 3;
 const DENY: i8 = 2;
-const READ: i8 = 3;
-const WRITE: i8 = 4;
+pub const READ: i8 = 3;
+pub const WRITE: i8 = 4;
 
 pub enum RegionCluster {
     Kafka(Box<KafkaCluster>),
@@ -226,7 +226,7 @@ impl RegionCluster {
         Ok(())
     }
 
-    fn allow(&self, principal: &str, operation: i8, topics: &[Topic]) -> Result<()> {
+    pub fn allow(&self, principal: &str, operation: i8, topics: &[Topic]) -> Result<()> {
         let acl = AclCreation::default()
             .with_resource_type(TOPIC)
             .with_resource_pattern_type(LITERAL)

@@ -1,13 +1,13 @@
 //! `cargo xtask bench region` protects, fails over and promotes a cluster of many topics with three nodes. Every
 //! measurement starts with new clusters and a new fleet.
 
-mod cluster;
+pub(crate) mod cluster;
 mod read_only;
 mod rescue;
 mod round_trip;
 mod skip_history;
 mod testbed;
-mod workload;
+pub(crate) mod workload;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -281,7 +281,7 @@ impl RegionBench<'_> {
     }
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
+pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
     let begun = Instant::now();
     while !holds().with_context(|| format!("wait until {what}"))? {
         ensure!(begun.elapsed() < STEP_LIMIT, "not within {STEP_LIMIT:?}: {what}");

@@ -1,13 +1,11 @@
 //! Reads the records that a restore or a revert would delete, for their export.
 
-use actors::lifecycle::preflight::failback::divergent::{self, ExportedRecord, ExportedRecordPage};
+use actors::lifecycle::preflight::failback::divergent::{self, ExportedRecordPage};
 use actors::lifecycle::preflight::failback::{FailbackRoute, revert};
-use api_model::{DivergentRecords, RecordHeader, RecordRow};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use catalog::failback::FailbackMode;
 use catalog::{Catalog, Link};
 
+use super::page_json;
 use crate::actions::failback::rescue::may_have_more;
 use crate::actions::failback::reverse_link;
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
@@ -15,6 +13,7 @@ use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 
 /// Reads records from the source topic of a stopped mirror, or of one that a rescue can take, starting at `offset`.
+/// Returns the JSON of [`api_model::DivergentRecords`], as [`destination_records`] does.
 pub async fn divergent_records(
     api: &Api,
     cluster: &str,
@@ -23,7 +22,7 @@ pub async fn divergent_records(
     back_link: Option<&str>,
     partition: u32,
     offset: i64,
-) -> ApiResult<DivergentRecords> {
+) -> ApiResult<String> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     api.caller.require_source(&applied.catalog, link)?;
@@ -45,8 +44,7 @@ pub async fn divergent_records(
         None => FailbackRoute { link, stopped, back },
     };
     let found = read_page(api, &applied.catalog, route, partition, offset).await?;
-    let records = found.records.into_iter().map(|record| row(partition, record)).collect();
-    Ok(DivergentRecords { records, next_offset: found.next_offset, end_offset: None, num_partitions: None })
+    Ok(page_json::write(partition, &found, None))
 }
 
 /// Reads records from the destination topic of a stopped or failed mirror, or from a kept copy.
@@ -59,7 +57,7 @@ pub async fn destination_records(
     topic: &str,
     partition: u32,
     offset: i64,
-) -> ApiResult<DivergentRecords> {
+) -> ApiResult<String> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     api.caller.require_source(&applied.catalog, link)?;
@@ -79,13 +77,7 @@ pub async fn destination_records(
     let stopped = &revert::inverted(mirror);
     let route = FailbackRoute { link, stopped, back: link };
     let found = read_page(api, &applied.catalog, route, partition, offset).await?;
-    let records = found.records.into_iter().map(|record| row(partition, record)).collect();
-    Ok(DivergentRecords {
-        records,
-        next_offset: found.next_offset,
-        end_offset: Some(if is_healthy { 0 } else { found.high_watermark }),
-        num_partitions: Some(found.partitions),
-    })
+    Ok(page_json::write(partition, &found, Some(if is_healthy { 0 } else { found.high_watermark })))
 }
 
 /// Reads records from a partition of the route's former source, starting at `offset`.
@@ -98,23 +90,4 @@ async fn read_page(
 ) -> ApiResult<ExportedRecordPage> {
     let page = divergent::read(&api.clients, catalog, route, partition, offset);
     Ok(within(CHECK_TIMEOUT, destination_of(route.back), page).await?)
-}
-
-fn row(partition: u32, record: ExportedRecord) -> RecordRow {
-    let ExportedRecord { offset, timestamp_ms, key, value, headers, transaction } = record;
-    let text = |bytes: Vec<u8>| STANDARD.encode(bytes);
-    let header = |(key, value): (Vec<u8>, Option<Vec<u8>>)| RecordHeader {
-        key: String::from_utf8_lossy(&key).into_owned(),
-        value: value.map(text),
-    };
-    RecordRow {
-        partition,
-        offset,
-        timestamp_ms,
-        key: key.map(text),
-        value: value.map(text),
-        headers: headers.into_iter().map(header).collect(),
-        transactional: transaction.is_some(),
-        transaction,
-    }
 }

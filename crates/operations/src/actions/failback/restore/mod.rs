@@ -5,6 +5,7 @@
 
 pub(super) mod decide;
 mod export;
+mod page_json;
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! Failback after a disaster: `mirrors:truncate-and-restore`.
 
 use api_model::{AlteredMirrors, DivergentRecords, RestoreMirrors};
-use axum::Json;
 use axum::http::Uri;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
 use operations::actions::failback::restore::{self, RestoreOptions};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -79,12 +80,13 @@ pub async fn divergent_records(
     Authenticated(api): Authenticated,
     ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
     ApiQuery(DivergentQuery { partition, offset, back_link, destination }): ApiQuery<DivergentQuery>,
-) -> HttpResult<Json<DivergentRecords>> {
-    if destination {
-        return Ok(Json(
-            restore::destination_records(&api, &cluster, &link, &topic, partition, offset).await?,
-        ));
-    }
+) -> HttpResult<impl IntoResponse> {
     let back_link = back_link.as_deref();
-    Ok(Json(restore::divergent_records(&api, &cluster, &link, &topic, back_link, partition, offset).await?))
+    let json = match destination {
+        true => restore::destination_records(&api, &cluster, &link, &topic, partition, offset).await?,
+        false => {
+            restore::divergent_records(&api, &cluster, &link, &topic, back_link, partition, offset).await?
+        }
+    };
+    Ok(([(CONTENT_TYPE, "application/json")], json))
 }
