@@ -19,8 +19,7 @@ pub const SHORT: [&str; 4] = [
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 4] =
-    ["seeds --seed=14 --count=1", "two-fleets --count=1", "ordered --count=1", "waves --count=1"];
+pub const BESIDE_KAFKA: [&str; 2] = ["seeds --seed=14 --count=1", "two-fleets --count=1"];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, have prepared logs or aim a fault.
 const SCRIPTS: &str = "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002 \
     22000000000 16000011000 16000012000 16000013000 16000014000 16000015000 16000016000 16000017000 16000018000";

@@ -133,6 +133,7 @@ pub struct TopicPlan {
     pub chosen_policy: Option<String>,
     /// The standby's offsets in each partition.
     to_copy: Vec<Range<i64>>,
+    has_filled_gaps: bool,
 }
 
 impl TopicPlan {
@@ -153,9 +154,12 @@ impl TopicPlan {
             return Ok(());
         }
         let NewMirror { source_topic: name, configs, .. } = &self.command.mirror;
-        // A sample can miss the gaps of compaction.
+        // A sample can miss rare gaps, and those of compaction.
         if topic::is_compacted(configs) {
             return source.refuse_gaps("is compacted", link);
+        }
+        if self.has_filled_gaps {
+            return source.refuse_gaps("has had gaps", link);
         }
         let found = partition_leaders::topic(standby, name).await;
         let found = found.map_err(|error| unreachable(&format!("cluster '{}'", link.destination), &error))?;
@@ -309,6 +313,7 @@ impl TopicReading<'_> {
             fill: estimate.prefix_work(),
             chosen_policy,
             to_copy: standby.starts.iter().zip(&standby.ends).map(|(&start, &end)| start..end).collect(),
+            has_filled_gaps: mirror.partitions.iter().any(|partition| partition.fill.is_some()),
         })
     }
 }

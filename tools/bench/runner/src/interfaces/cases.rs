@@ -104,10 +104,7 @@ pub fn run(estate: &Estate) -> Result<Results> {
     run.routes()?;
     run.pages()?;
     CHANGES.into_iter().try_for_each(|(line, job)| run.command(line, job, false))?;
-    estate.east.append(&estate.topics)?;
-    for _ in 0..2 {
-        estate.west.append_batch(&estate.topics, &[b"in west".as_slice()])?;
-    }
+    estate.diverge()?;
     run.command(WAY_BACK[0], Job::List, false)?;
     estate.wait_protected("east", "main-back")?;
     run.command(WAY_BACK[1], Job::List, false)?;
@@ -130,7 +127,10 @@ impl Run<'_> {
             self.meter.run(Path::new("kcat"), &format!("-q -b {bootstrap} {arguments}"))
         };
         let consume = |bootstrap| {
-            kcat(bootstrap, "-X enable.auto.commit=false -X auto.offset.reset=earliest -e -G plain ^main.*")
+            kcat(
+                bootstrap,
+                "-X enable.auto.commit=false -X enable.auto.offset.store=false -X auto.offset.reset=earliest -e -G plain ^main.*",
+            )
         };
         for job in [Job::One, Job::List, Job::Compare, Job::Save] {
             let work = || match job {
@@ -160,13 +160,14 @@ impl Run<'_> {
     fn routes(&mut self) -> Result<()> {
         let node = &self.meter.estate.node;
         let description = node.get_json("/openapi.json")?;
+        let own_name = node.get_json("/lockstep/v1/nodes")?["data"][0]["name"].take();
         let routes = description["paths"].as_object().context("the description has no paths")?;
         for route in routes.iter().filter(|(_, item)| item["get"].is_object()).map(|(route, _)| route) {
             let values = [
                 ("{cluster}", "west"),
                 ("{link}", "main"),
                 ("{topic}", "TOPIC"),
-                ("{node}", "node-1"),
+                ("{node}", own_name.as_str().unwrap_or_default()),
                 ("{name}", "gap.fill"),
             ];
             let path = self

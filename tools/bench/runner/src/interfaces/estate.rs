@@ -90,6 +90,14 @@ impl Estate {
         Ok(estate)
     }
 
+    /// Gives each failed-over topic a record that only east has, and two in west, which its group reads.
+    pub fn diverge(&self) -> Result<()> {
+        self.east.append(&self.topics)?;
+        (0..2).try_for_each(|_| self.west.append_batch(&self.topics, &[b"in west".as_slice()]).map(drop))?;
+        let mut teams = self.topics.chunks(TOPICS_PER_TEAM).enumerate();
+        teams.try_for_each(|(team, some)| self.west.commit(&format!("main.group-{team}"), some, 3))
+    }
+
     pub fn wait_protected(&self, cluster: &str, link: &str) -> Result<()> {
         let path = format!("/kafka/v3/clusters/{cluster}/links/{link}");
         let protection = || anyhow::Ok(self.node.get_json(&path)?["protection"].take());

@@ -54,7 +54,9 @@ impl Provider {
     }
 
     async fn accepts(&self, claims: Value, name: &str, role: &str) {
-        let expected = json!({"name": format!("oidc:{name}"), "role": role, "clusters": null});
+        let links = json!([{"link_name": "east-west", "destination_cluster": "west"}]);
+        let expected =
+            json!({"name": format!("oidc:{name}"), "role": role, "clusters": null, "links": links});
         assert_eq!(self.sign_in(claims).await.body, expected);
     }
 

@@ -141,7 +141,11 @@ impl Site {
 async fn a_token_has_its_highest_role_and_events_name_the_person() {
     let site = Site::start(Some(json!([jwk(1)])), true).await;
     let session = site.session(1, &json!({}), &json!({"groups": ["sre", "platform", "staff"]})).await;
-    assert_eq!(session.body, json!({"name": "oidc:alice", "role": "admin", "clusters": null}));
+    let links = json!([{"link_name": "east-west", "destination_cluster": "west"}]);
+    assert_eq!(
+        session.body,
+        json!({"name": "oidc:alice", "role": "admin", "clusters": null, "links": links})
+    );
 
     let guest = site.pause(&json!({"preferred_username": "guest", "groups": null}), &[]).await;
     assert!(guest.status == 403 && guest.error().2.starts_with("user 'oidc:guest' has no role"), "{guest:?}");

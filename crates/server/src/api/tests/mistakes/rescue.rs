@@ -376,8 +376,6 @@ async fn no_topic_is_deleted_for_a_rescue_that_would_stop_at_a_gap() {
     standby.east().write_fence(TOPIC, 77);
     (0..PARTITIONS).for_each(|partition| standby.east().write_until(TOPIC, partition, RECORDS + 3));
     sleep(NOTICED_WITHIN).await;
-    standby.make(Mistake::DeleteRecords).await;
-    sleep(NOTICED_WITHIN).await;
     let mut capabilities = standby.catalog().capabilities_of(&standby.link().source_cluster_id).clone();
     let absent = catalog::capabilities::Support::NotOffered("absent".into());
     capabilities.support.insert(catalog::Capability::Markers, absent);
@@ -390,6 +388,8 @@ async fn no_topic_is_deleted_for_a_rescue_that_would_stop_at_a_gap() {
     standby.east().stop_broker(1, broker::Stop::Crash);
     standby.east().start_broker(1);
     standby.api.consensus.submit(action).await.expect("recorded");
+    sleep(NOTICED_WITHIN).await;
+    standby.make(Mistake::DeleteRecords).await;
     sleep(NOTICED_WITHIN).await;
 
     let id = standby.east().topic_id(TOPIC);
