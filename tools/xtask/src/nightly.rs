@@ -118,7 +118,7 @@ fn single_steps(seed: u64) -> Result<Vec<Step>> {
         }
         steps.push(step);
     }
-    steps.extend(simulations(Build::Optimised, &[sim::SHORT, sim::BESIDE_KAFKA].concat()));
+    steps.extend(simulations(Build::Optimised, &[&sim::SHORT[..], &sim::BESIDE_KAFKA].concat()));
     steps.extend(simulations(Build::Optimised, &sim::search(seed)));
     Ok(steps)
 }
