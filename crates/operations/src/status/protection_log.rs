@@ -36,7 +36,8 @@ async fn look(fleet: &StatusCollector, consensus: &Consensus, last: &Levels) -> 
     let snapshot = fleet.overview(catalog, catalog.links.values()).await;
     for link in catalog.links.values() {
         let protection = Facts { catalog, link, snapshot: &snapshot }.of_link().to_row(link);
-        let (name, level) = (LinkName::of(link), protection.level.name().to_owned());
+        let level = if protection.standby_for.is_some() { "STANDBY" } else { protection.level.name() };
+        let (name, level) = (LinkName::of(link), level.to_owned());
         if last.get(&link.id) == Some(&level) && catalog.milestones.protection(&name) != Some(&level) {
             let codes = BTreeSet::from_iter(protection.risks.iter().map(|risk| risk.code.as_str()));
             let risks = Vec::from_iter(codes).join(", ").into();

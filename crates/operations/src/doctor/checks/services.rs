@@ -29,6 +29,13 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
         }
     }
     let (known, label) = (&destination.capabilities, destination.label());
+    // If neither cluster has one, the reverse link inherits the key.
+    if destination.has_no_authorizer() && source.listed_acls().is_some() {
+        limits.push(format!(
+            "{label} has no authorizer, so it cannot block writes on the way home; stop its producers yourself, and promote \
+             the reverse link with --block-writes=false"
+        ));
+    }
     if known.marker_obstacle().is_some() {
         limits.push(format!(
             "{label} takes no markers; before you copy a topic with transactions, compaction or a failover's fence to it, \

@@ -262,6 +262,17 @@ profiles!(
     automq aiven msk_iam
 );
 
+#[tokio::test(start_paused = true)]
+async fn check_says_that_a_standby_without_an_authorizer_cannot_block_on_the_way_home() {
+    let node = TestNode::start().await;
+    enforce_acls(node.east());
+    node.east().add_topic(TOPIC);
+    super::refused_deletions::assert_mentions(
+        &Trip::check(&node, ["east", "west"]).await,
+        "--block-writes=false",
+    );
+}
+
 #[test]
 fn no_profile_is_left_out() {
     assert_eq!(Vec::from_iter(TESTED.iter().map(|name| name.replace('_', "-"))), Profile::NAMES);
