@@ -29,8 +29,7 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
         }
     }
     let (known, label) = (&destination.capabilities, destination.label());
-    // If neither cluster has one, the reverse link inherits the key.
-    if destination.has_no_authorizer() && source.listed_acls().is_some() {
+    if destination.has_no_authorizer() {
         limits.push(format!(
             "{label} has no authorizer, so it cannot block writes on the way home; stop its producers yourself, and promote \
              the reverse link with --block-writes=false"

@@ -266,6 +266,7 @@ profiles!(
 async fn check_says_that_a_standby_without_an_authorizer_cannot_block_on_the_way_home() {
     let node = TestNode::start().await;
     enforce_acls(node.east());
+    node.west().with(|state| state.acls = None);
     node.east().add_topic(TOPIC);
     super::refused_deletions::assert_mentions(
         &Trip::check(&node, ["east", "west"]).await,
