@@ -24,6 +24,22 @@ pub fn raise_file_limit() {
     }
 }
 
+/// Refuses a limit on memory that leaves no room for the node's threads. The allocator would retry its own without end.
+///
+/// # Errors
+/// Names the limit.
+pub fn check_memory_limits() -> anyhow::Result<()> {
+    for (resource, name, mib_min) in [(Resource::Data, "ulimit -d", 128), (Resource::As, "ulimit -v", 1_024)]
+    {
+        let mib = getrlimit(resource).current.unwrap_or(u64::MAX) >> 20;
+        anyhow::ensure!(
+            mib >= mib_min,
+            "{name} allows this process {mib} MiB; raise it to at least {mib_min} MiB"
+        );
+    }
+    Ok(())
+}
+
 /// Never returns.
 pub async fn watch(node: NodeId, data_dir: PathBuf, registry: Arc<StatusRegistry>) {
     loop {

@@ -61,6 +61,7 @@ const RUNTIME_STOP_MAX: Duration = Duration::from_millis(200);
 /// # Errors
 /// Fails if the node cannot start, is removed from its fleet, or loses consensus or a critical task.
 pub fn run(settings: &Settings) -> anyhow::Result<()> {
+    resources::check_memory_limits()?;
     let _log = telemetry::start_log(settings.log_format, &settings.log)?;
     resources::raise_file_limit();
     let metrics = telemetry::install_metrics()?;

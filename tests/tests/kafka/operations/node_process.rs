@@ -63,3 +63,16 @@ fn a_node_outlives_sighup() {
         node.sigterm()
     });
 }
+
+#[test]
+fn a_tiny_limit_on_memory_ends_a_node_with_one_line() {
+    Scenario::share("memory-limit", |scenario| {
+        let script = r#"ulimit -d 61440 && exec timeout 20 "$0" server --bootstrap --data-dir "$1""#;
+        let mut command = std::process::Command::new("sh");
+        let output = command.args(["-c", script]).arg(find_binary()?).arg(scenario.directory()).output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(1) && said.lines().count() == 1, "{said:.500}");
+        ensure!(said.contains("ulimit -d allows this process 60 MiB"), "{said}");
+        Ok(())
+    });
+}
