@@ -31,8 +31,8 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
     let (known, label) = (&destination.capabilities, destination.label());
     if destination.has_no_authorizer() {
         limits.push(format!(
-            "{label} has no authorizer, so it cannot block writes on the way home; stop its producers yourself, and promote \
-             the reverse link with --block-writes=false"
+            "{label} has no authorizer, so it cannot block writes on the way home; stop its producers yourself, and set \
+             promotion.block.writes=false on the reverse link"
         ));
     }
     if known.marker_obstacle().is_some() {

@@ -270,7 +270,7 @@ async fn check_says_that_a_standby_without_an_authorizer_cannot_block_on_the_way
     node.east().add_topic(TOPIC);
     super::refused_deletions::assert_mentions(
         &Trip::check(&node, ["east", "west"]).await,
-        "--block-writes=false",
+        "promotion.block.writes=false on the reverse link",
     );
 }
 
