@@ -42,9 +42,9 @@ impl<'a> Page<'a> {
         for record in self.records.iter().map(|record| record.get()) {
             if self.next_offset <= end || parse_text::<Position>(record)?.offset < end {
                 let fields = record.strip_prefix('{').filter(|fields| !fields.contains('\n'));
-                found.push(
-                    fields.ok_or_else(|| Failure::new("the node's record is no JSON object on one line"))?,
-                );
+                found.push(fields.ok_or_else(|| {
+                    Failure::new("the node sent a record that is not a JSON object on one line")
+                })?);
             }
         }
         Ok(found)

@@ -24,7 +24,8 @@ pub fn raise_file_limit() {
     }
 }
 
-/// Refuses a limit on memory that leaves no room for the node's threads. The allocator would retry its own without end.
+/// Refuses a limit on memory that leaves no room for the node's threads. Under such a limit, jemalloc keeps failing
+/// to start its background thread, and prints a line each time.
 ///
 /// # Errors
 /// Names the limit.

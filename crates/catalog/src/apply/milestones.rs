@@ -45,6 +45,10 @@ impl Catalog {
 }
 
 fn loss(link: &Link, operation: &LinkOperation) -> Option<i64> {
+    // Nothing has counted the records of a selected topic that has no mirror.
+    if operation.kind.stops_mirrors() && (operation.unmirrored.count > 0 || operation.may_miss_topics) {
+        return None;
+    }
     let mut changed = operation.topics.iter().filter(|(_, topic)| topic.state != TopicState::Unchanged);
     changed.try_fold(0, |sum: i64, (name, topic)| {
         let lost = match operation.kind.stops_mirrors() {

@@ -24,7 +24,7 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
         if cluster.capabilities.lacks(Capability::AlterConfigs) && cluster.relay.is_none() {
             limits.push(format!(
                 "{label} cannot change a topic's configs, so a failback cannot turn one of its own topics into a mirror; \
-                 delete that topic there, and mirror it over a new link"
+                 save the records that only that topic has, delete it there, and mirror it over a new link"
             ));
         }
     }
@@ -43,7 +43,7 @@ pub fn limits(facts: &LinkFacts) -> Vec<Finding> {
     }
     if known.lacks(Capability::TopicIds) {
         limits.push(format!(
-            "{label} has no topic ids, so a rescue cannot use its copies; after a mistake, export the mirror's records, and \
+            "{label} has no topic ids, so a rescue cannot use its copies; after a mistake, fail the mirror over, export its records, and \
              replay them at the source"
         ));
     }

@@ -66,7 +66,7 @@ impl Trip {
         })
     }
 
-    /// Returns the keys that `check` has told the operator to turn off in the link between these clusters.
+    /// Returns the keys that the report of `check` recommends turning off in the link between these clusters.
     fn opt_outs(&self, from: &str, to: &str) -> Vec<&'static str> {
         let is_named =
             |cluster: &str| self.report.contains(&format!("ACLs do not work in cluster '{cluster}'"));

@@ -5,7 +5,7 @@ use tests::support::scenario::Scenario;
 
 use super::{Desk, LINK_PAGE};
 
-/// A wave fails only in a race or after a refusal, so the page is told that the finished one has failed.
+/// A wave fails only in a race or after a refusal, so the test rewrites the finished wave's state in the responses.
 const REPORT_A_FAILURE: &str = r#"
     const real = fetch;
     window.fetch = async (...request) => {

@@ -31,6 +31,7 @@ use super::super::reverse_link;
 use super::positions::{self, PlannedPositions};
 use crate::actions::needs_check::{NeedsCheck, Work};
 use crate::api::Api;
+use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::error::{ApiError, ApiResult};
 use crate::needs::{Step, Topic};
 use crate::views::fills::{self, Preparing};
@@ -332,7 +333,8 @@ impl Planner<'_> {
         let standby = self.api.clients.destination(&catalog, &link).map_err(PreflightError::from)?;
         let mut refusals = BTreeMap::new();
         for (name, topic) in &plan.topics {
-            let checked = Box::pin(topic.plan.check_source(&standby, &catalog, (&link, &back))).await;
+            let check = Box::pin(topic.plan.check_source(&standby, &catalog, (&link, &back)));
+            let checked = within(CHECK_TIMEOUT, destination_of(&link), check).await;
             refusals.extend(checked.err().map(|error| (name.to_string(), error.to_string())));
         }
         refusals.extend(check.verdict.refusals().map(|(topic, why)| (topic.to_owned(), why)));
